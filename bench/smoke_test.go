@@ -7,14 +7,14 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server"
-	"tercet.dev/tercet/server/servertest"
 )
 
 // serveNode runs a node in this process, with its HTTP server and an endpoint.
 func serveNode(t *testing.T) *Subject {
 	t.Helper()
-	node := servertest.Nodes(t, 1)[0]
+	node := nodetest.Start(t, 1)[0]
 	registry := prometheus.NewRegistry()
 	s, err := server.New(server.Options{
 		Backend: node, Registerer: registry, Gatherer: prometheus.Gatherers{registry, node.Gatherer()},

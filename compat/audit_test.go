@@ -8,7 +8,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 // lines is a log to be read while it is written.
@@ -40,7 +40,7 @@ func (l *lines) audits() string {
 // TestAudit: the log says who has changed what is more than an entry, and no passwords.
 func TestAudit(t *testing.T) {
 	log := &lines{}
-	_, addr := start(t, Options{Backend: servertest.Nodes(t, 1)[0], FlushAllowed: true, Logger: hclog.New(&hclog.LoggerOptions{Output: log})})
+	_, addr := start(t, Options{Backend: nodetest.Start(t, 1)[0], FlushAllowed: true, Logger: hclog.New(&hclog.LoggerOptions{Output: log})})
 	c := dial(t, addr)
 	for _, line := range []string{
 		"XADD k 1-1 f v", "XGROUP CREATE k g 0", "XACK k g 1-1", "XGROUP DESTROY k", "TERCET SETGROUP k g PENDING 30", "SET s v", "DEL s", "ACL SETUSER bob on >secret",

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 // BenchmarkPipeline is XADD of 1 KiB through the port of a cluster of one node, one client with pipelines of some length: what
@@ -17,7 +17,7 @@ import (
 func BenchmarkPipeline(b *testing.B) {
 	for _, depth := range []int{1, 16, 100} {
 		b.Run(fmt.Sprint(depth), func(b *testing.B) {
-			_, addr := start(b, Options{Backend: servertest.Nodes(b, 1)[0]})
+			_, addr := start(b, Options{Backend: nodetest.Start(b, 1)[0]})
 			c := dial(b, addr)
 			c.nc.SetDeadline(time.Time{})
 			c.do("XADD", "k", "*", "body", "first")
@@ -46,7 +46,7 @@ func BenchmarkPipeline(b *testing.B) {
 // acknowledged.
 func BenchmarkConsume(b *testing.B) {
 	const n = 10
-	_, addr := start(b, Options{Backend: servertest.Nodes(b, 1)[0]})
+	_, addr := start(b, Options{Backend: nodetest.Start(b, 1)[0]})
 	publisher, consumer := dial(b, addr), dial(b, addr)
 	publisher.nc.SetDeadline(time.Time{})
 	consumer.nc.SetDeadline(time.Time{})

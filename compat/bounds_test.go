@@ -17,7 +17,7 @@ import (
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 // connOf returns the server's side of the client's connection.
@@ -179,7 +179,7 @@ func TestHTTPIsLogged(t *testing.T) {
 
 // TestLargeCommands: a stream command that does not fit one entry of the log says so, a key command is uploaded, and the connection goes on.
 func TestLargeCommands(t *testing.T) {
-	_, addr := start(t, Options{Backend: servertest.Nodes(t, 1)[0]})
+	_, addr := start(t, Options{Backend: nodetest.Start(t, 1)[0]})
 	c := dial(t, addr)
 	del, ack := []string{"DEL"}, []string{"XACK", "k", "g"}
 	for i := range 300 {

@@ -15,7 +15,7 @@ import (
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 // stringCommand draws a string command of engine/kv for the differential tests.
@@ -36,7 +36,7 @@ func (g *generator) stringCommand() step {
 
 // TestTableCommands sends the commands of engine/kv through each node of a cluster: alone, in a pipeline and in a transaction.
 func TestTableCommands(t *testing.T) {
-	for _, n := range servertest.Nodes(t, 3) {
+	for _, n := range nodetest.Start(t, 3) {
 		_, addr := start(t, Options{Backend: n, FlushAllowed: true})
 		c := dial(t, addr)
 		c.check([][2]string{
@@ -129,7 +129,7 @@ func (l lagging) Status() raft.Status {
 }
 
 func TestTableCommandRightAfterFinalize(t *testing.T) {
-	_, addr := start(t, Options{Backend: lagging{servertest.Nodes(t, 1)[0]}})
+	_, addr := start(t, Options{Backend: lagging{nodetest.Start(t, 1)[0]}})
 	dial(t, addr).want("INCR k", ":1")
 }
 
@@ -137,7 +137,7 @@ func TestTableCommandRightAfterFinalize(t *testing.T) {
 func TestTableCommandsPassThrough(t *testing.T) {
 	testenv.Integration(t)
 	r := redistest.Start(t)
-	_, addr := start(t, Options{Backend: servertest.Nodes(t, 1)[0], Upstream: Target(r.Addr()), UpstreamKeep: []string{"order*"}})
+	_, addr := start(t, Options{Backend: nodetest.Start(t, 1)[0], Upstream: Target(r.Addr()), UpstreamKeep: []string{"order*"}})
 	shared, own := dial(t, addr), dial(t, addr)
 	own.want("SELECT 0", "+OK")
 	for _, cmd := range kv.Commands() {
@@ -174,7 +174,7 @@ func TestEmptyPatternMatchesOnlyTheEmptyKey(t *testing.T) {
 	old.query = func(proto.Query) (proto.Answer, error) {
 		return proto.Answer{Stream: &proto.StreamAnswer{Keys: []proto.KeyInfo{{Name: "k"}, {Name: ""}}}}, nil
 	}
-	for _, backend := range []Backend{servertest.Nodes(t, 1)[0], old} {
+	for _, backend := range []Backend{nodetest.Start(t, 1)[0], old} {
 		_, addr := start(t, Options{Backend: backend})
 		c := dial(t, addr)
 		c.do("SET", "k", "v")

@@ -10,7 +10,7 @@ import (
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 func TestSealedTopic(t *testing.T) {
@@ -55,7 +55,7 @@ func (otherCell) RefuseValkey() error { return errors.New("not here") }
 
 func TestOtherCellRefusesData(t *testing.T) {
 	t.Parallel()
-	_, addr := start(t, Options{Backend: otherCell{servertest.Nodes(t, 1)[0]}, FlushAllowed: true})
+	_, addr := start(t, Options{Backend: otherCell{nodetest.Start(t, 1)[0]}, FlushAllowed: true})
 	c := dial(t, addr)
 	for _, line := range []string{"GET k", "SET k v", "XADD s * f v", "SCAN 0", "DBSIZE", "FLUSHALL", "EVAL return(1) 0", "WATCH k", "PUBLISH c m", "SUBSCRIBE c"} {
 		c.want(line, "-ERR not here")

@@ -11,7 +11,7 @@ import (
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 func TestDatabases(t *testing.T) {
@@ -152,7 +152,7 @@ func TestMovableKeysAndTracking(t *testing.T) {
 
 // A read in a pipeline sees the writes before it and none after it, whether or not its reply fits a log entry's result.
 func TestPipelineOrderOfDataCommands(t *testing.T) {
-	for _, n := range servertest.Nodes(t, 3)[:2] {
+	for _, n := range nodetest.Start(t, 3)[:2] {
 		_, addr := start(t, Options{Backend: n})
 		c := dial(t, addr)
 		c.raw(strings.Repeat("RPUSH q a\r\nLLEN q\r\nLRANGE q 0 -1\r\nRPUSH q b\r\nBRPOP q 0\r\nLINDEX q 0\r\nDEL q\r\n", 10))
@@ -180,7 +180,7 @@ func TestBulkWrites(t *testing.T) {
 	if testing.Short() {
 		t.Skip("writes many megabytes")
 	}
-	nodes := servertest.Nodes(t, 1)
+	nodes := nodetest.Start(t, 1)
 	_, addr := start(t, Options{Backend: nodes[0]})
 	c := dial(t, addr)
 	job := strings.Repeat("x", 10<<10)

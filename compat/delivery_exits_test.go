@@ -13,7 +13,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 // lateNode delays the result of each blocking read, from its commit until the test releases it.
@@ -83,7 +83,7 @@ func TestBlockingReadReturnsIfItsClientLeavesBeforeTheResult(t *testing.T) {
 
 func TestNoAckReadReturnsIfItsResultIsLate(t *testing.T) {
 	testenv.Bulk(t)
-	node, s, addr := startLate(t, servertest.Nodes(t, 1)[0], Limits{RequestTimeout: 2 * time.Second})
+	node, s, addr := startLate(t, nodetest.Start(t, 1)[0], Limits{RequestTimeout: 2 * time.Second})
 	c, reader := dial(t, addr), dial(t, addr)
 	c.together("XGROUP CREATE s g 0 MKSTREAM", "XADD s 1-1 f v")
 	id := strings.TrimPrefix(reader.do("CLIENT", "ID"), ":")
@@ -110,7 +110,7 @@ func (n *crowdedNode) Propose(ctx context.Context, p raft.Proposal) (raft.Reply,
 }
 
 func TestNoAckReadIsSettledAfterABriefOverload(t *testing.T) {
-	_, addr := start(t, Options{Backend: &crowdedNode{Node: servertest.Nodes(t, 1)[0]}})
+	_, addr := start(t, Options{Backend: &crowdedNode{Node: nodetest.Start(t, 1)[0]}})
 	c := dial(t, addr)
 	c.together("XGROUP CREATE s g 0 MKSTREAM", "TERCET SETSTREAM s DROPACKNOWLEDGED YES", "XADD s 1-1 f v")
 	c.awaitEntries("1")
@@ -134,7 +134,7 @@ func TestNoAckKeepsAnEntryThatDoesNotFit(t *testing.T) {
 	const read = "XREADGROUP GROUP g c BLOCK 0 NOACK STREAMS s >"
 	large := strings.Repeat("v", 5<<20)
 	setUp := func(t *testing.T) (*steppingNode, *client) {
-		node := &steppingNode{shortNode{Node: servertest.Nodes(t, 1)[0]}}
+		node := &steppingNode{shortNode{Node: nodetest.Start(t, 1)[0]}}
 		node.refusals.Store(1000)
 		_, addr := start(t, Options{Backend: node})
 		return node, dial(t, addr)

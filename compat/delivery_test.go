@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/internal/sys/headroom"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 // interruptedNode lets a test act between the first command of a delivery and its reply. It has lost the parts of large entries, as after
@@ -111,7 +111,7 @@ func TestLargeDeliveryShowsOneInstant(t *testing.T) {
 
 func TestLargeDeliveryReturnsWhatItCannotLoad(t *testing.T) {
 	testenv.Bulk(t)
-	node := &interruptedNode{Node: servertest.Nodes(t, 1)[0]}
+	node := &interruptedNode{Node: nodetest.Start(t, 1)[0]}
 	_, addr := start(t, Options{Backend: node})
 	c := dial(t, addr)
 	for _, x := range []struct{ drop, option, length, pending string }{{"YES", "NOACK", ":0", ":0"}, {"NO", "NOACK", ":7", ":0"}, {"NO", "", ":7", ":7"}} {
@@ -134,7 +134,7 @@ func TestLargeDeliveryReturnsWhatItCannotLoad(t *testing.T) {
 }
 
 func TestLargeDeliveryReturnsIfItsClientHasLeft(t *testing.T) {
-	node := &interruptedNode{Node: servertest.Nodes(t, 1)[0]}
+	node := &interruptedNode{Node: nodetest.Start(t, 1)[0]}
 	s, addr := start(t, Options{Backend: node})
 	c := dial(t, addr)
 	for _, x := range []struct{ drop, option, pipeline string }{
@@ -170,7 +170,7 @@ func TestLargeDeliveryReturnsIfItsClientHasLeft(t *testing.T) {
 }
 
 func TestReadThatCannotLoadALargeEntryReturnsIt(t *testing.T) {
-	node := &damagedNode{Node: servertest.Nodes(t, 1)[0]}
+	node := &damagedNode{Node: nodetest.Start(t, 1)[0]}
 	_, addr := start(t, Options{Backend: node})
 	c := dial(t, addr)
 	c.want("XGROUP CREATE s g 0 MKSTREAM", "+OK")
@@ -199,7 +199,7 @@ func (n *shortNode) LoadPart(ctx context.Context, d *proto.Delivery, part uint32
 
 func TestGroupPassesEntriesThatDoNotFitInMemory(t *testing.T) {
 	testenv.Bulk(t)
-	node := &shortNode{Node: servertest.Nodes(t, 1)[0]}
+	node := &shortNode{Node: nodetest.Start(t, 1)[0]}
 	_, addr := start(t, Options{Backend: node})
 	c, large := dial(t, addr), strings.Repeat("v", 5<<20)
 	for i, value := range []string{large, large, "v", "v"} {
@@ -249,7 +249,7 @@ func (n *damagedNode) LoadPart(ctx context.Context, d *proto.Delivery, part uint
 
 func TestLargeDeliveryOmitsOnlyUnreadableEntries(t *testing.T) {
 	testenv.Bulk(t)
-	node := &damagedNode{Node: servertest.Nodes(t, 1)[0]}
+	node := &damagedNode{Node: nodetest.Start(t, 1)[0]}
 	_, addr := start(t, Options{Backend: node})
 	c := dial(t, addr)
 	for _, x := range []struct{ before, read, pending string }{
@@ -292,7 +292,7 @@ func TestDeliveryOfMoreEntriesThanOneStepTakes(t *testing.T) {
 
 func TestTransactionReadsTheLargeEntryThatItRemoves(t *testing.T) {
 	testenv.Bulk(t)
-	_, addr := start(t, Options{Backend: &interruptedNode{Node: servertest.Nodes(t, 1)[0]}})
+	_, addr := start(t, Options{Backend: &interruptedNode{Node: nodetest.Start(t, 1)[0]}})
 	c, value := dial(t, addr), strings.Repeat("v", 4<<20)
 	for _, x := range [][2]string{{"XRANGE s - +", "DEL s"}, {"XREAD STREAMS s 0", "XTRIM s MAXLEN 0"}, {"XREVRANGE s + -", "XADD s MAXLEN 1 * f v"}} {
 		c.do("XADD", "s", "*", "f", value)

@@ -11,7 +11,7 @@ import (
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/kv/kvtest"
 	"tercet.dev/tercet/internal/testing/testenv"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 // dataStep is a command as it is sent, and the data commands whose replies it returns: itself, that of a script, or those of EXEC.
@@ -190,7 +190,7 @@ func compareData(t *testing.T, ours, theirs *peer, steps []dataStep, pipeline in
 func TestDifferentialData(t *testing.T) {
 	testenv.Integration(t)
 	var addrs []string
-	for _, node := range servertest.Nodes(t, 3) {
+	for _, node := range nodetest.Start(t, 3) {
 		_, addr := start(t, Options{Backend: node, FlushAllowed: true})
 		addrs = append(addrs, addr)
 	}

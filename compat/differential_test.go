@@ -16,7 +16,7 @@ import (
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/resptest"
 	"tercet.dev/tercet/internal/testing/testenv"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 // The differential test: the same random commands for Tercet and for a redis-server 7.0 or later, and the same replies byte for
@@ -1015,7 +1015,7 @@ func TestDifferential(t *testing.T) {
 		sequences = 1 // a failure names the seed of its sequence
 	}
 	var addrs []string
-	for _, node := range servertest.Nodes(t, 3) {
+	for _, node := range nodetest.Start(t, 3) {
 		_, addr := start(t, Options{Backend: node, FlushAllowed: true})
 		addrs = append(addrs, addr)
 	}

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/internal/testing/testenv"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 // What one client does to another, compared with redis-server 7.0: what wakes a blocked read and what it is given, and what
@@ -162,7 +162,7 @@ func duels(t *testing.T, round func(d *duel, r *rand.Rand)) (rounds int) {
 		rounds = 2000
 	}
 	var addrs []string
-	for _, node := range servertest.Nodes(t, 3) {
+	for _, node := range nodetest.Start(t, 3) {
 		_, addr := start(t, Options{Backend: node, FlushAllowed: true})
 		addrs = append(addrs, addr)
 	}

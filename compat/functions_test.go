@@ -14,7 +14,7 @@ import (
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 // load loads or replaces a library. want is a prefix of the reply.
@@ -136,7 +136,7 @@ func (unfinalized) Status() raft.Status { return raft.Status{Level: feature.Leve
 
 func TestLaggingNodeLearnsEachLevelFromTheLeader(t *testing.T) {
 	t.Parallel()
-	cluster := clusterstate.New(unfinalized{servertest.Nodes(t, 1)[0]}, time.Minute)
+	cluster := clusterstate.New(unfinalized{nodetest.Start(t, 1)[0]}, time.Minute)
 	for level := uint32(feature.Level3); level <= feature.Max; level++ {
 		if text := cluster.NeedLevel("command", level); text != "" {
 			t.Error(text)

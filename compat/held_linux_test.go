@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"tercet.dev/tercet/internal/testing/testenv"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 // silence makes the client's socket drop all packets, like a host that has died.
@@ -32,7 +32,7 @@ func (c *client) silence() {
 }
 
 func TestHeldPopOfASilentHostReturns(t *testing.T) {
-	h := startHolding(t, servertest.Nodes(t, 1)[0], func(s *Server) {
+	h := startHolding(t, nodetest.Start(t, 1)[0], func(s *Server) {
 		s.holder.ConfirmAfter, s.holder.HostSilenceMax = time.Millisecond, 300*time.Millisecond
 	})
 	large := strings.Repeat("x", 6<<20) // it exceeds the sockets' buffers
@@ -56,7 +56,7 @@ func TestHeldPopOfASilentHostReturns(t *testing.T) {
 
 func TestJobPassesTheOtherConnectionsOfASilentHost(t *testing.T) {
 	testenv.Integration(t)
-	h := startHolding(t, servertest.Nodes(t, 1)[0], func(s *Server) { s.holder.ConfirmAfter = time.Second })
+	h := startHolding(t, nodetest.Start(t, 1)[0], func(s *Server) { s.holder.ConfirmAfter = time.Second })
 	for i := range int64(5) {
 		dead := dial(t, h.addr)
 		dead.blockOn(h.s, i+1, "BRPOP q 0")
@@ -71,7 +71,7 @@ func TestJobPassesTheOtherConnectionsOfASilentHost(t *testing.T) {
 
 // Package test/frameworks runs the real libraries, which cannot be made to lose a reply.
 func TestResetDoesNotConfirmAnUnacknowledgedReply(t *testing.T) {
-	h := startHolding(t, servertest.Nodes(t, 1)[0])
+	h := startHolding(t, nodetest.Start(t, 1)[0])
 	w := h.worker("CLIENT SETINFO LIB-NAME jedis")
 	w.blockOn(h.s, 1, "BRPOP q 0")
 	w.silence()

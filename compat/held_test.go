@@ -21,7 +21,7 @@ import (
 	"tercet.dev/tercet/internal/testing/testcert"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 // faultyNode loses confirmations, and passes the outcomes of submitted commands through a function.
@@ -171,7 +171,7 @@ func (c *client) reset() {
 }
 
 func TestHeldPopReturnsAfterAReset(t *testing.T) {
-	h := startHolding(t, servertest.Nodes(t, 1)[0])
+	h := startHolding(t, nodetest.Start(t, 1)[0])
 	h.want("RPUSH k a b c d", ":4")
 	h.worker("LPOP k", "LPOP k 2", "BRPOP k 0", "PING").reset() // a command in the same pipeline confirms nothing
 	h.wantSettled("LRANGE k 0 -1", "*4|$1|a|$1|b|$1|c|$1|d")
@@ -191,7 +191,7 @@ func TestHeldPopReturnsAfterAReset(t *testing.T) {
 }
 
 func TestWhatConfirmsAHeldPop(t *testing.T) {
-	h := startHolding(t, servertest.Nodes(t, 1)[0])
+	h := startHolding(t, nodetest.Start(t, 1)[0])
 	for name, confirm := range map[string]func(w *client){
 		"a command":       func(w *client) { w.want("PING", "+PONG"); w.reset() },
 		"a blocked pop":   func(w *client) { w.send("BRPOP", "q-empty", "0") },
@@ -227,7 +227,7 @@ func TestWhatConfirmsAHeldPop(t *testing.T) {
 }
 
 func TestHeldPopReturnsIfWritesFail(t *testing.T) {
-	node := servertest.Nodes(t, 1)[0]
+	node := nodetest.Start(t, 1)[0]
 	for _, byTime := range []bool{true, false} {
 		h := startHolding(t, node, func(s *Server) {
 			if byTime {
@@ -259,7 +259,7 @@ func TestHeldPopReturnsIfWritesFail(t *testing.T) {
 }
 
 func TestHeldPopIsConfirmedAfterABriefOverload(t *testing.T) {
-	h := startHolding(t, servertest.Nodes(t, 1)[0], func(s *Server) { s.holder.ConfirmAfter = time.Millisecond })
+	h := startHolding(t, nodetest.Start(t, 1)[0], func(s *Server) { s.holder.ConfirmAfter = time.Millisecond })
 	h.want("RPUSH q a", ":1")
 	h.node.overloads.Store(2)
 	h.worker("LPOP q")
@@ -268,7 +268,7 @@ func TestHeldPopIsConfirmedAfterABriefOverload(t *testing.T) {
 
 // Celery records a job over a second connection, and drops it if that fails. The overload is over before the node's test write.
 func TestHeldPopReturnsIfItsWorkersWriteIsRefused(t *testing.T) {
-	h := startHolding(t, servertest.Nodes(t, 1)[0])
+	h := startHolding(t, nodetest.Start(t, 1)[0])
 	const record, script = "HSET " + overloadedKey + " tag job", `EVAL "return redis.call('incr', KEYS[1])" 1 ` + overloadedKey
 	for _, write := range [][]string{{record}, {record, record}, {"MULTI", record, "EXEC"}, {script}, {script, script}} {
 		t.Log(write)
@@ -285,7 +285,7 @@ func TestHeldPopReturnsIfItsWorkersWriteIsRefused(t *testing.T) {
 }
 
 func TestRefusedWriteRepeatsNoSidekiqJob(t *testing.T) {
-	h := startHolding(t, servertest.Nodes(t, 1)[0])
+	h := startHolding(t, nodetest.Start(t, 1)[0])
 	h.want("RPUSH queue:default a", ":1")
 	worker := h.worker("BRPOP queue:default 2")
 	if got := h.s.holder.Unconfirmed(); got != 1 {
@@ -298,7 +298,7 @@ func TestRefusedWriteRepeatsNoSidekiqJob(t *testing.T) {
 
 // The outage is over by the time that the worker shows that it has the reply.
 func TestHeldPopReturnsAfterAnOutage(t *testing.T) {
-	h := startHolding(t, servertest.Nodes(t, 1)[0], func(s *Server) { s.holder.OutageMin = 300 * time.Millisecond })
+	h := startHolding(t, nodetest.Start(t, 1)[0], func(s *Server) { s.holder.OutageMin = 300 * time.Millisecond })
 	h.want("RPUSH q a b", ":2")
 	closes, continues := h.worker("LPOP q"), h.worker("LPOP q")
 	if got := h.s.holder.Unconfirmed(); got != 2 {
@@ -317,7 +317,7 @@ func TestHeldPopReturnsAfterAnOutage(t *testing.T) {
 }
 
 func TestWhichPopsAreNotHeld(t *testing.T) {
-	h := startHolding(t, servertest.Nodes(t, 1)[0])
+	h := startHolding(t, nodetest.Start(t, 1)[0])
 	h.check([][2]string{{"RPUSH q a b c d", ":4"}, {"RPUSH lock a b", ":2"}, {"SET k text", "+OK"}, {"BLPOP k 0", "-WRONGTYPE…"}, {"BLPOP q-empty 0.001", "*-1"}})
 	h.worker("LPOP lock", "BLPOP lock q 0", "LMOVE q to LEFT LEFT", "MULTI", "LPOP q", "EXEC", `EVAL "return redis.call('lpop', 'q')" 1 q`)
 	h.raw("CLIENT REPLY SKIP\r\nLPOP q\r\n")
@@ -329,7 +329,7 @@ func TestWhichPopsAreNotHeld(t *testing.T) {
 }
 
 func TestHeldPopWithALateOutcome(t *testing.T) {
-	h := startHolding(t, servertest.Nodes(t, 1)[0])
+	h := startHolding(t, nodetest.Start(t, 1)[0])
 	h.want("RPUSH q a", ":1")
 	h.node.outcome.Store(new(func() error { return errs.Of(errs.OutcomeUnknown) }))
 	h.check([][2]string{{"RPOP q", "-…"}})
@@ -356,7 +356,7 @@ func TestHeldPopWithALateOutcome(t *testing.T) {
 
 // Each pop confirms the one before it, so a worker repeats one job even if no other confirmation commits.
 func TestHeldPopsReturnAfterARestart(t *testing.T) {
-	h := startHolding(t, servertest.Nodes(t, 1)[0])
+	h := startHolding(t, nodetest.Start(t, 1)[0])
 	h.node.mute.Store(true)
 	h.check([][2]string{{"RPUSH q a b c d e", ":5"}, {"LPOP q", "$1|a"}, {"BLPOP q 0", "*2|$1|q|$1|b"}, {"LPOP q", "$1|c"}})
 	h.worker("LPOP q")
@@ -368,7 +368,7 @@ func TestHeldPopsReturnAfterARestart(t *testing.T) {
 }
 
 func TestHeldPopsOfASilentNodeReturn(t *testing.T) {
-	nodes := servertest.Nodes(t, 3)
+	nodes := nodetest.Start(t, 3)
 	impatient := func(s *Server) { s.holder.SilenceMax = time.Millisecond }
 	h := startHolding(t, nodes[0], impatient)
 	h.want("RPUSH q a", ":1")
@@ -381,7 +381,7 @@ func TestHeldPopsOfASilentNodeReturn(t *testing.T) {
 }
 
 func TestHeldPatternsAreReplicated(t *testing.T) {
-	nodes := servertest.Nodes(t, 3)
+	nodes := nodetest.Start(t, 3)
 	h, other := startHolding(t, nodes[0]), startHolding(t, nodes[1])
 	h.want("CONFIG GET at-least*", "*2|$18|at-least-once-pops|$4|k q*")
 	w := dial(t, h.addr)
@@ -401,7 +401,7 @@ func TestHeldPatternsAreReplicated(t *testing.T) {
 }
 
 func TestHeldPopsOverTLS(t *testing.T) {
-	ca, node := testcert.New(t, t.TempDir()), servertest.Nodes(t, 1)[0]
+	ca, node := testcert.New(t, t.TempDir()), nodetest.Start(t, 1)[0]
 	_, addr := start(t, Options{Backend: node, TLS: &tls.Config{Certificates: []tls.Certificate{ca.Issue("node", "127.0.0.1").TLS}}})
 	connect := func() (secured, plain *client) {
 		plain = dial(t, addr)
@@ -426,7 +426,7 @@ func TestHeldPopsOverTLS(t *testing.T) {
 
 // These pops and their returns exceed an apply step, so the leader runs them in transactions.
 func TestLargeHeldPops(t *testing.T) {
-	h := startHolding(t, servertest.Nodes(t, 1)[0])
+	h := startHolding(t, nodetest.Start(t, 1)[0])
 	large := strings.Repeat("x", 6<<20)
 	h.do("RPUSH", "q", "first", large, large+"y", "last")
 	members := []string{"ZADD", "k"}

@@ -6,13 +6,13 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 // TestEmptyPollResetsIdle: a poll that finds nothing writes no log entry, and still counts as activity on every node.
 func TestEmptyPollResetsIdle(t *testing.T) {
 	var clients []*client
-	for _, n := range servertest.Nodes(t, 3) {
+	for _, n := range nodetest.Start(t, 3) {
 		_, addr := start(t, Options{Backend: n})
 		clients = append(clients, dial(t, addr))
 	}

@@ -13,7 +13,7 @@ import (
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/internal/sys/memory"
 	"tercet.dev/tercet/internal/testing/testenv"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 // TestCommandTable: what COMMAND says about the commands that Redis 7.0 has too is what it says there, keys and what is done
@@ -127,7 +127,7 @@ func infoField(info, name string) string {
 }
 
 func TestInfoAtAFollowerCountsOwnWrites(t *testing.T) {
-	for i, node := range servertest.Nodes(t, 3) {
+	for i, node := range nodetest.Start(t, 3) {
 		_, addr := start(t, Options{Backend: node})
 		c := dial(t, addr)
 		for n := 20*i + 1; n <= 20*i+20; n++ {

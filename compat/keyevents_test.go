@@ -10,7 +10,7 @@ import (
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 const setEvents = "CONFIG SET notify-keyspace-events "
@@ -79,7 +79,7 @@ func TestKeyEventsSetting(t *testing.T) {
 
 func TestKeyEventsAreRefusedWithAnUpstream(t *testing.T) {
 	_, upstream := nodeServer(t)
-	_, addr := start(t, Options{Backend: servertest.Nodes(t, 1)[0], Upstream: Target(upstream), UpstreamKeep: []string{"q:*"}})
+	_, addr := start(t, Options{Backend: nodetest.Start(t, 1)[0], Upstream: Target(upstream), UpstreamKeep: []string{"q:*"}})
 	if got := dial(t, addr).do(strings.Fields(setEvents + "Ex")...); !strings.Contains(got, "subscriptions go to the upstream") {
 		t.Error(got)
 	}

@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 // stepBackend calls before with the number of each command of an upload, from 0.
@@ -63,7 +63,7 @@ func TestLargeLeaderLost(t *testing.T) {
 // machine has elections of its own.
 func addThroughLoss(t *testing.T, value string, lost int64) bool {
 	t.Helper()
-	nodes := servertest.Nodes(t, 3)
+	nodes := nodetest.Start(t, 3)
 	leads := func(n *raft.Node) bool { _, leads := n.Leading(); return leads }
 	waitFor(t, "a leader", func() bool { return slices.ContainsFunc(nodes, leads) })
 	at := slices.IndexFunc(nodes, leads)

@@ -10,7 +10,7 @@ import (
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 // largeGroup is the group "g" of stream "s" on one node.
@@ -86,7 +86,7 @@ func BenchmarkStall(b *testing.B) {
 	for cause, change := range changes {
 		for name, pipeline := range pipelines {
 			b.Run(cause+"/"+name, func(b *testing.B) {
-				g := largeGroup{b, servertest.Nodes(b, 1)[0]}
+				g := largeGroup{b, nodetest.Start(b, 1)[0]}
 				_, addr := start(b, Options{Backend: g.node})
 				g.fill(name == "ordered")
 				c := dial(b, addr)

@@ -16,7 +16,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 // noise is a value that differs from place to place; text tells whether it is UTF-8.
@@ -61,7 +61,7 @@ func openUploads(nodes []*raft.Node) (n int) {
 // gives entries gives them whole, in its place in a pipeline.
 func TestLargeEntries(t *testing.T) {
 	testenv.Integration(t)
-	nodes := servertest.Nodes(t, 3)
+	nodes := nodetest.Start(t, 3)
 	var clients [3]*client
 	for i, n := range nodes {
 		_, addr := start(t, Options{Backend: n})
@@ -166,7 +166,7 @@ func TestLongRange(t *testing.T) {
 
 // TestLargeTransaction: a transaction of many megabytes is one small entry of the log; one that fails leaves no upload.
 func TestLargeTransaction(t *testing.T) {
-	nodes := servertest.Nodes(t, 1)
+	nodes := nodetest.Start(t, 1)
 	s, addr := start(t, Options{Backend: nodes[0]})
 	c, other := dial(t, addr), dial(t, addr)
 	value := noise(1, 6<<20, false)
@@ -220,7 +220,7 @@ func TestLargeTransaction(t *testing.T) {
 
 // TestLargeMessageOfHTTP: what came over HTTP in parts has its body for Valkey clients too.
 func TestLargeMessageOfHTTP(t *testing.T) {
-	node := servertest.Nodes(t, 1)[0]
+	node := nodetest.Start(t, 1)[0]
 	_, addr := start(t, Options{Backend: node})
 	c := dial(t, addr)
 	body := noise(7, 3*limits.PartBytes+5, false)
@@ -250,7 +250,7 @@ func TestLargeMessageOfHTTP(t *testing.T) {
 // TestLargeSlowReader: a client that sends its whole pipeline before it reads gets all replies, though together they are far
 // more than a node holds for it.
 func TestLargeSlowReader(t *testing.T) {
-	s, addr := start(t, Options{Backend: servertest.Nodes(t, 1)[0], Limits: Limits{OutputBytes: 10 << 20, MemoryBytes: 32 << 20}})
+	s, addr := start(t, Options{Backend: nodetest.Start(t, 1)[0], Limits: Limits{OutputBytes: 10 << 20, MemoryBytes: 32 << 20}})
 	c := dial(t, addr)
 	value := noise(1, 6<<20, true)
 	c.wantLarge("XADD", c.do("XADD", "k", "1-1", "f", value), "$3|1-1")
@@ -275,7 +275,7 @@ func TestLargeDeliveryOmitsLaterEntriesOfItsPipeline(t *testing.T) {
 }
 
 func checkOmitsLaterEntries(t *testing.T, line string) {
-	_, addr := start(t, Options{Backend: servertest.Nodes(t, 1)[0]})
+	_, addr := start(t, Options{Backend: nodetest.Start(t, 1)[0]})
 	c := dial(t, addr)
 	c.want("XGROUP CREATE k g 0 MKSTREAM", "+OK")
 	read := encodeCommand(strings.Fields(line)...)

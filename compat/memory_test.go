@@ -7,13 +7,13 @@ import (
 
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 func TestLargeRequestsAndRepliesWaitForTheBudget(t *testing.T) {
 	testenv.Integration(t)
 	testenv.Bulk(t)
-	s, addr := start(t, Options{Backend: servertest.Nodes(t, 1)[0], Limits: Limits{LargeBytes: 1 << 20}})
+	s, addr := start(t, Options{Backend: nodetest.Start(t, 1)[0], Limits: Limits{LargeBytes: 1 << 20}})
 	c, small, other := dial(t, addr), dial(t, addr), s.large.NewAccount("test")
 	value := strings.Repeat("v", 5<<20)
 	whole := bulkReply(value)
@@ -83,7 +83,7 @@ func TestIdleTransactionWithinTheBudgetIsNamedAndEnds(t *testing.T) {
 func TestLargeRepliesOfKeysAndOfAnUpstreamWaitForTheBudget(t *testing.T) {
 	testenv.Integration(t)
 	testenv.Bulk(t)
-	for _, o := range []Options{{Backend: servertest.Nodes(t, 1)[0]}, {Upstream: Target(redistest.Start(t).Addr())}} {
+	for _, o := range []Options{{Backend: nodetest.Start(t, 1)[0]}, {Upstream: Target(redistest.Start(t).Addr())}} {
 		s, addr := start(t, o)
 		c, other := dial(t, addr), s.large.NewAccount("test")
 		c.wantScript(`for i=1,600 do redis.call('set',i..string.rep('k',8000),1) end`, "$-1")
@@ -123,7 +123,7 @@ func TestClientMayWriteAWholePipelineBeforeItReads(t *testing.T) {
 
 func TestSlowReadersStallNoLargeRead(t *testing.T) {
 	testenv.Integration(t)
-	s, addr := start(t, Options{Backend: servertest.Nodes(t, 1)[0], Limits: Limits{LargeBytes: 16 << 20, WriteTimeout: time.Hour}})
+	s, addr := start(t, Options{Backend: nodetest.Start(t, 1)[0], Limits: Limits{LargeBytes: 16 << 20, WriteTimeout: time.Hour}})
 	slow, c, value := dial(t, addr), dial(t, addr), strings.Repeat("v", 20<<20)
 	c.check([][2]string{{"SET huge " + value, "+OK"}, {"SET k " + value[:9<<20], "+OK"}})
 	slow.send("GET", "huge")

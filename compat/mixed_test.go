@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 // together sends commands in one write and returns their replies.
@@ -141,7 +141,7 @@ func (b fullDisk) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, err
 }
 
 func TestFullDiskRefusesOnlyTheWritesOfAMixedPipeline(t *testing.T) {
-	_, addr := start(t, Options{Backend: fullDisk{servertest.Nodes(t, 1)[0]}})
+	_, addr := start(t, Options{Backend: fullDisk{nodetest.Start(t, 1)[0]}})
 	c := dial(t, addr)
 	c.want("RPUSH l a b", ":2")
 	got := c.together("EVAL return(redis.call('lpop',KEYS[1])) 1 l", "SET k v", "LPOP l")

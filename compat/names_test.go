@@ -4,12 +4,12 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 // TestNamesOfOthers: whatever lists or tells names tells a user those of the keys that he may read.
 func TestNamesOfOthers(t *testing.T) {
-	_, addr := start(t, Options{Backend: servertest.Nodes(t, 1)[0], Cluster: true})
+	_, addr := start(t, Options{Backend: nodetest.Start(t, 1)[0], Cluster: true})
 	admin, guest := dial(t, addr), dial(t, addr)
 	admin.want("ACL SETUSER guest on nopass ~{k}mine +@all", "+OK")
 	guest.want("AUTH guest x", "+OK")

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 // What is newer than the redis-server 7.0 that the differential test finds everywhere is compared with a transcript: the
@@ -264,7 +264,7 @@ func TestNewer(t *testing.T) {
 			}
 		}
 	}
-	_, addr := start(t, Options{Backend: servertest.Nodes(t, 1)[0], FlushAllowed: true})
+	_, addr := start(t, Options{Backend: nodetest.Start(t, 1)[0], FlushAllowed: true})
 	for i, v3 := range []bool{false, true} {
 		p := dialPeer(t, addr, v3)
 		for _, scene := range scenes {

@@ -11,13 +11,13 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 // nodeServer runs the front end on a cluster of one node.
 func nodeServer(t *testing.T) (*Server, string) {
 	t.Helper()
-	return start(t, Options{Backend: servertest.Nodes(t, 1)[0], FlushAllowed: true})
+	return start(t, Options{Backend: nodetest.Start(t, 1)[0], FlushAllowed: true})
 }
 
 // TestPipelineSharesEntries: a thousand commands of one pipeline are far fewer entries of the log, and one transaction is one.
@@ -267,7 +267,7 @@ func TestBlocking(t *testing.T) {
 
 // TestOneWaiterEach: of several that wait in one group, each entry wakes one, in the order in which they began to wait.
 func TestOneWaiterEach(t *testing.T) {
-	node := servertest.Nodes(t, 1)[0]
+	node := nodetest.Start(t, 1)[0]
 	_, addr := start(t, Options{Backend: node})
 	c := dial(t, addr)
 	c.want("XGROUP CREATE k g $ MKSTREAM", "+OK")

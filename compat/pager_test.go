@@ -9,7 +9,7 @@ import (
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 func TestLongPendingListsAndTrimsAreComplete(t *testing.T) {
@@ -169,7 +169,7 @@ func TestPipelinedAddsWithScanningTrimsDoNotShareAnApplyStep(t *testing.T) {
 
 // A program that embeds nodes may give only some of them a Valkey port, and none a script runner.
 func TestTransactionDeliversIfTheLeaderRunsNoScripts(t *testing.T) {
-	nodes := servertest.Nodes(t, 3)
+	nodes := nodetest.Start(t, 3)
 	follows := func(n *raft.Node) bool { s := n.Status(); return s.Leader != "" && s.Leader != s.ID }
 	waitFor(t, "a leader", func() bool { return slices.ContainsFunc(nodes, follows) })
 	_, addr := start(t, Options{Backend: nodes[max(slices.IndexFunc(nodes, follows), 0)]})

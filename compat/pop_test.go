@@ -10,7 +10,7 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 // blockOn sends a command and waits until the server has n blocked clients.
@@ -41,7 +41,7 @@ var popCases = []struct{ pop, push, reply, read, undone string }{
 }
 
 func TestBlockingPops(t *testing.T) {
-	nodes := servertest.Nodes(t, 3)
+	nodes := nodetest.Start(t, 3)
 	for i, x := range popCases {
 		s, addr := start(t, Options{Backend: nodes[i%3]})
 		_, other := start(t, Options{Backend: nodes[(i+1)%3]})
@@ -110,7 +110,7 @@ func (l lateReplies) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, 
 }
 
 func TestPopOfDisconnectedClientIsUndone(t *testing.T) {
-	backend := lateReplies{servertest.Nodes(t, 1)[0], make(chan struct{}, 1)}
+	backend := lateReplies{nodetest.Start(t, 1)[0], make(chan struct{}, 1)}
 	s, addr := start(t, Options{Backend: backend})
 	c := dial(t, addr)
 	for _, x := range popCases {
@@ -126,7 +126,7 @@ func TestPopOfDisconnectedClientIsUndone(t *testing.T) {
 
 // TestBlockedPopSurvivesAnotherType: a pop that shares the entry of a push goes on waiting if the key holds another type by then.
 func TestBlockedPopSurvivesAnotherType(t *testing.T) {
-	node := servertest.Nodes(t, 1)[0]
+	node := nodetest.Start(t, 1)[0]
 	s, addr := start(t, Options{Backend: node})
 	b, c := dial(t, addr), dial(t, addr)
 	for _, x := range popCases {

@@ -7,7 +7,7 @@ import (
 
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 type keyQueryCounter struct {
@@ -23,7 +23,7 @@ func (n *keyQueryCounter) Query(ctx context.Context, q proto.Query) (proto.Answe
 }
 
 func TestBackendThatOverridesQuerySeesKeyReads(t *testing.T) {
-	n := &keyQueryCounter{Node: servertest.Nodes(t, 1)[0]}
+	n := &keyQueryCounter{Node: nodetest.Start(t, 1)[0]}
 	_, addr := start(t, Options{Backend: n})
 	c := dial(t, addr)
 	c.want("SET k v", "+OK")

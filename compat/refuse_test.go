@@ -6,11 +6,11 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 func TestFlushOfNamedDatabases(t *testing.T) {
-	_, addr := start(t, Options{Backend: servertest.Nodes(t, 1)[0], FlushDatabases: []int{0, 1}})
+	_, addr := start(t, Options{Backend: nodetest.Start(t, 1)[0], FlushDatabases: []int{0, 1}})
 	c := dial(t, addr)
 	const refused = "-ERR flushdb is not allowed…"
 	c.check([][2]string{
@@ -24,7 +24,7 @@ func TestFlushOfNamedDatabases(t *testing.T) {
 }
 
 func TestWhichRefusalsAreListed(t *testing.T) {
-	s, addr := start(t, Options{Backend: servertest.Nodes(t, 1)[0]})
+	s, addr := start(t, Options{Backend: nodetest.Start(t, 1)[0]})
 	c := dial(t, addr)
 	c.together("CLIENT MAINT_NOTIFICATIONS ON", "MODULE LIST", "CLUSTER NODES", "GET", "CONFIG SET appendonly yes", strings.Repeat("x", 41),
 		"SELECT 1", "FLUSHDB", "MULTI", "FLUSHDB", "EXEC", "geoadd secret 1 1 secret", "FUNCTION DUMP", "CLIENT PAUSE 1",

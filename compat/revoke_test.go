@@ -4,13 +4,13 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 // clusterServers runs a front end on each of three nodes.
 func clusterServers(t *testing.T) (servers []*Server, addrs []string) {
 	t.Helper()
-	for _, node := range servertest.Nodes(t, 3) {
+	for _, node := range nodetest.Start(t, 3) {
 		s, addr := start(t, Options{Backend: node})
 		dial(t, addr).want("PING", "+PONG")
 		servers, addrs = append(servers, s), append(addrs, addr)

@@ -7,13 +7,13 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 // TestUnreadableRules: a rule that would not come back from where users are kept is refused, and a user whose rules cannot be read
 // can be set anew.
 func TestUnreadableRules(t *testing.T) {
-	node := servertest.Nodes(t, 1)[0]
+	node := nodetest.Start(t, 1)[0]
 	_, addr := start(t, Options{Backend: node})
 	ask := serveUsers(t, node, "")
 	c := dial(t, addr)

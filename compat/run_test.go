@@ -15,7 +15,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 // TestRuns: XADDs that stand together in a pipeline and differ in their fields alone are one command, and so are XACKs in one group;
@@ -161,7 +161,7 @@ func testGetThen(t *testing.T, line, reply string) {
 
 func TestMergedSetsKeepTheirOwnOutcomes(t *testing.T) {
 	t.Parallel()
-	node := servertest.Nodes(t, 1)[0]
+	node := nodetest.Start(t, 1)[0]
 	_, addr := start(t, Options{Backend: node})
 	raise := (&seal.Command{Op: seal.Raise, Topic: "t", Epoch: 1}).Encode()
 	if r, err := node.Propose(t.Context(), raft.Proposal{Command: raise}); err != nil || r.Code != errs.OK {

@@ -19,7 +19,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 func TestEveryStreamCommandRunsInScripts(t *testing.T) {
@@ -90,7 +90,7 @@ func TestGroupCommandsBeforeFinalize(t *testing.T) {
 // finished exactly once, and every kind of client makes progress.
 func TestAcknowledgeAndPublishThroughFailover(t *testing.T) {
 	t.Parallel()
-	nodes := servertest.Nodes(t, 3)
+	nodes := nodetest.Start(t, 3)
 	leader := -1
 	waitFor(t, "a leader", func() bool {
 		leader = slices.IndexFunc(nodes, func(n *raft.Node) bool { _, leads := n.Leading(); return leads })

@@ -20,7 +20,7 @@ import (
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 // wantScript runs a script without keys. A want that ends in … is a prefix.
@@ -148,7 +148,7 @@ func TestScriptsObeyACL(t *testing.T) {
 
 func TestScriptsCannotReachOutboxes(t *testing.T) {
 	t.Parallel()
-	_, addr := start(t, Options{Backend: servertest.Nodes(t, 1)[0], ReserveOutboxes: true})
+	_, addr := start(t, Options{Backend: nodetest.Start(t, 1)[0], ReserveOutboxes: true})
 	c := dial(t, addr)
 	const outbox = limits.OutboxPrefix + "iad1"
 	c.want("RPUSH k 1", ":1")
@@ -163,7 +163,7 @@ func TestScriptsCannotReachOutboxes(t *testing.T) {
 // Pops that wait on each node are served from what a script has left in a list, not from what it had there in between.
 func TestScriptWakesPops(t *testing.T) {
 	t.Parallel()
-	nodes := servertest.Nodes(t, 3)
+	nodes := nodetest.Start(t, 3)
 	var waiting []*client
 	var c *client
 	for i, line := range []string{"BLPOP jobs 0", "BLMOVE jobs active LEFT LEFT 0", "BLPOP none jobs 0"} {
@@ -262,7 +262,7 @@ func TestSlowScriptBlocksOnlyScripts(t *testing.T) {
 //tier:slow
 func TestScriptsOnHotKeysThroughFailover(t *testing.T) {
 	t.Parallel()
-	nodes := servertest.Nodes(t, 3)
+	nodes := nodetest.Start(t, 3)
 	leads := func(n *raft.Node) bool { _, leads := n.Leading(); return leads }
 	leader := -1
 	waitFor(t, "a leader", func() bool { leader = slices.IndexFunc(nodes, leads); return leader >= 0 })
@@ -345,7 +345,7 @@ func TestScriptsBeforeFinalize(t *testing.T) {
 func TestScriptsPassThrough(t *testing.T) {
 	testenv.Integration(t)
 	r := redistest.Start(t)
-	_, addr := start(t, Options{Backend: servertest.Nodes(t, 1)[0], Upstream: Target(r.Addr()), UpstreamKeep: []string{"order*"}})
+	_, addr := start(t, Options{Backend: nodetest.Start(t, 1)[0], Upstream: Target(r.Addr()), UpstreamKeep: []string{"order*"}})
 	sha := script.SHA([]byte("return(redis.call('incr','n'))"))
 	dial(t, addr).check([][2]string{
 		{"SCRIPT LOAD return(redis.call('incr','n'))", "$40|" + sha},

@@ -11,7 +11,7 @@ import (
 	"tercet.dev/tercet/internal/sys/headroom"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 func TestCrowdedNodeRefusesOnlyTheWait(t *testing.T) {
@@ -60,7 +60,7 @@ func (n *uploadNode) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, 
 
 func TestUploadHoldsNoGrant(t *testing.T) {
 	testenv.Bulk(t)
-	node := &uploadNode{Node: servertest.Nodes(t, 1)[0]}
+	node := &uploadNode{Node: nodetest.Start(t, 1)[0]}
 	_, addr := start(t, Options{Backend: node})
 	c, value := dial(t, addr), strings.Repeat("v", 9<<20)
 	for _, args := range [][]string{{"XADD", "s", "*", "f", value}, {"SET", "k", value + value}} {

@@ -10,13 +10,13 @@ import (
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 // threeServers runs a front end on each node of a cluster. The leader comes first.
 func threeServers(t *testing.T, l Limits) (nodes []*raft.Node, servers []*Server, addrs []string) {
 	t.Helper()
-	nodes = servertest.Nodes(t, 3)
+	nodes = nodetest.Start(t, 3)
 	leader := -1
 	waitFor(t, "a leader", func() bool {
 		leader = slices.IndexFunc(nodes, func(n *raft.Node) bool { _, leads := n.Leading(); return leads })

@@ -10,8 +10,8 @@ import (
 
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server"
-	"tercet.dev/tercet/server/servertest"
 )
 
 // queueServer runs the queue protocol of a node, and returns how to ask it.
@@ -54,7 +54,7 @@ func queueServer(t *testing.T, node *raft.Node) func(method, path, body string) 
 
 // TestTercetSettings: what one protocol sets of a group or stream the other one shows and obeys.
 func TestTercetSettings(t *testing.T) {
-	node := servertest.Nodes(t, 1)[0]
+	node := nodetest.Start(t, 1)[0]
 	_, addr := start(t, Options{Backend: node})
 	ask := queueServer(t, node)
 	c := dial(t, addr)
@@ -147,7 +147,7 @@ func TestTercetSettings(t *testing.T) {
 // and redriven by either protocol, and dropped.
 func TestTercetParking(t *testing.T) {
 	t.Parallel()
-	node := servertest.Nodes(t, 1)[0]
+	node := nodetest.Start(t, 1)[0]
 	_, addr := start(t, Options{Backend: node})
 	ask := queueServer(t, node)
 	c, other := dial(t, addr), dial(t, addr)
@@ -199,7 +199,7 @@ func TestTercetParking(t *testing.T) {
 // TestTercetDelay: an entry added with DELAY is there when its time has come, once however often it was sent; until then
 // it has a message ID by which it can be cancelled.
 func TestTercetDelay(t *testing.T) {
-	node := servertest.Nodes(t, 1)[0]
+	node := nodetest.Start(t, 1)[0]
 	_, addr := start(t, Options{Backend: node})
 	ask := queueServer(t, node)
 	c, other := dial(t, addr), dial(t, addr)

@@ -13,13 +13,13 @@ import (
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 // TestTrackingBroadcast: with BCAST a client hears of every change of keys with its prefixes, whichever node was asked for
 // it and whatever protocol it speaks, and of no other.
 func TestTrackingBroadcast(t *testing.T) {
-	nodes := servertest.Nodes(t, 3)
+	nodes := nodetest.Start(t, 3)
 	_, addr := start(t, Options{Backend: nodes[0], FlushAllowed: true})
 	_, elsewhere := start(t, Options{Backend: nodes[1]})
 	writer := dial(t, elsewhere)
@@ -107,7 +107,7 @@ func (k changingKeys) ReadKeys(ctx context.Context, run *keyread.Run) int {
 
 // TestTrackingOrder: a change that is made while a value is on its way to the client is told behind the value, or the client would keep it.
 func TestTrackingOrder(t *testing.T) {
-	n := &changingNode{Node: servertest.Nodes(t, 1)[0]}
+	n := &changingNode{Node: nodetest.Start(t, 1)[0]}
 	_, addr := start(t, Options{Backend: n})
 	writer := dial(t, addr)
 	n.change = func() { writer.want("SET k new", "+OK") }

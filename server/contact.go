@@ -2,73 +2,15 @@ package server
 
 import (
 	"cmp"
-	"context"
 	"encoding/json"
-	"fmt"
 	"net/http"
 	"time"
 
+	"tercet.dev/tercet/compat/contact"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
-
-// ContactStore stores the messages of the contact-form template's three routes. A cluster node and the gateway each implement it.
-// Errors are *errs.Error. It must be safe for concurrent use.
-type ContactStore interface {
-	// Produce appends a message. It returns the stream ID, and the reply from which the durability headers are set.
-	Produce(ctx context.Context, m ContactMessage) (id string, stored raft.Reply, err error)
-	// Consume returns the consumer's unacknowledged message, or else the next message that no consumer holds, or else nil. Repeated
-	// calls return the same message until it is acknowledged or its timeout passes.
-	Consume(ctx context.Context, consumer string) (*ContactDelivery, error)
-	// Acknowledge acknowledges a message and returns 1, or 0 if no such message is pending.
-	Acknowledge(ctx context.Context, id string) (int, error)
-	// Topic returns the topic for which the client's token is checked.
-	Topic() string
-	// Fields returns the form's field names. All are required.
-	Fields() []string
-}
-
-// ContactMessage is a submitted form: alternating field names and values, ending with the field "timestamp".
-type ContactMessage []string
-
-// contactTime is the field that the server adds: the time of submission, in ISO 8601.
-const contactTime = "timestamp"
-
-// ContactDelivery is a message delivered to a consumer.
-type ContactDelivery struct {
-	ID      string
-	Message ContactMessage
-	// DeliveryCount is the number of deliveries, including this one.
-	DeliveryCount int64
-}
-
-// NewContactDelivery builds a delivery from a stream entry. value returns the entry's value for a field name.
-func NewContactDelivery(id string, fields []string, value func(name string) string, count int64) *ContactDelivery {
-	d := &ContactDelivery{ID: id, DeliveryCount: count}
-	for _, name := range fields {
-		d.Message = append(d.Message, name, value(name))
-	}
-	d.Message = append(d.Message, contactTime, value(contactTime))
-	return d
-}
-
-// MarshalJSON implements json.Marshaler: one object, with the fields in the contact-form template's order.
-func (d *ContactDelivery) MarshalJSON() ([]byte, error) {
-	pairs := append([]string{"messageId", d.ID}, d.Message...)
-	b := []byte{'{'}
-	for i := 0; i+1 < len(pairs); i += 2 {
-		for k, end := range [2]byte{':', ','} {
-			text, err := json.Marshal(pairs[i+k])
-			if err != nil {
-				return nil, err
-			}
-			b = append(append(b, text...), end)
-		}
-	}
-	return fmt.Appendf(b, `"deliveryCount":%d}`, d.DeliveryCount), nil
-}
 
 const (
 	// contactBodyMax limits a request body.
@@ -111,7 +53,7 @@ func (x *exchange) contactProduce() *errs.Error {
 	if e := x.readContact(&form); e != nil {
 		return e
 	}
-	var m ContactMessage
+	var m contact.Message
 	for _, name := range x.s.contact.Fields() {
 		value, ok := form[name].(string)
 		if !ok || value == "" {
@@ -120,7 +62,7 @@ func (x *exchange) contactProduce() *errs.Error {
 		m = append(m, name, value)
 	}
 	now := time.Now().UTC().Format("2006-01-02T15:04:05.000Z")
-	m = append(m, contactTime, now)
+	m = append(m, contact.TimeField, now)
 	size := 0
 	for _, s := range m {
 		size += len(s)
@@ -159,7 +101,7 @@ func (x *exchange) contactConsume() *errs.Error {
 		return errs.From(err)
 	}
 	return x.writeContact(http.StatusOK, struct {
-		Message *ContactDelivery `json:"message"`
+		Message *contact.Delivery `json:"message"`
 	}{d})
 }
 

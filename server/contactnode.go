@@ -5,53 +5,30 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
-	"time"
 
+	"tercet.dev/tercet/compat/contact"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 )
 
-// ContactOptions configure the stream behind the contact-form template's routes. Zero values select the template's defaults.
-type ContactOptions struct {
-	// Stream and Group (default contact-messages and contact-processors).
-	Stream, Group string
-	// Fields are the form's field names (default name, email and message).
-	Fields []string
-	// Timeout is how long a consumer may hold a message before another one gets it (default 60 s).
-	Timeout time.Duration
-	// Keep is the approximate maximum length of the stream (default 10 000).
-	Keep uint64
-}
-
-// SetDefaults fills unset options with the values that the contact-form template uses.
-func (o *ContactOptions) SetDefaults() {
-	setDefault(&o.Stream, "contact-messages")
-	setDefault(&o.Group, "contact-processors")
-	setDefault(&o.Timeout, 60*time.Second)
-	setDefault(&o.Keep, 10_000)
-	if len(o.Fields) == 0 {
-		o.Fields = []string{"name", "email", "message"}
-	}
-}
-
-// NodeContact is a ContactStore on a stream of the cluster. It does what the template would do through the Valkey port: it uses one
+// NodeContact is a contact.Store on a stream of the cluster. It does what the template would do through the Valkey port: it uses one
 // consumer group, and claims messages that another consumer has held past the timeout.
 type NodeContact struct {
 	backend Backend
-	o       ContactOptions
+	o       contact.Options
 }
 
 // NewNodeContact returns a NodeContact that uses backend.
-func NewNodeContact(backend Backend, o ContactOptions) *NodeContact {
+func NewNodeContact(backend Backend, o contact.Options) *NodeContact {
 	o.SetDefaults()
 	return &NodeContact{backend: backend, o: o}
 }
 
-// Topic implements ContactStore.
+// Topic implements contact.Store.
 func (c *NodeContact) Topic() string { return c.o.Stream }
 
-// Fields implements ContactStore.
+// Fields implements contact.Store.
 func (c *NodeContact) Fields() []string { return c.o.Fields }
 
 // do applies a stream command and returns the engine's rejection as an error.
@@ -63,8 +40,8 @@ func (c *NodeContact) do(ctx context.Context, command proto.Command) (raft.Reply
 	return reply, err
 }
 
-// Produce implements ContactStore.
-func (c *NodeContact) Produce(ctx context.Context, m ContactMessage) (string, raft.Reply, error) {
+// Produce implements contact.Store.
+func (c *NodeContact) Produce(ctx context.Context, m contact.Message) (string, raft.Reply, error) {
 	add := proto.StreamAdd{Key: c.o.Stream, Trim: proto.Trim{By: proto.TrimMaxLen, MaxLen: c.o.Keep, Approx: true}}
 	for _, s := range m {
 		add.Fields = append(add.Fields, []byte(s))
@@ -76,8 +53,8 @@ func (c *NodeContact) Produce(ctx context.Context, m ContactMessage) (string, ra
 	return streamIDText(reply.Published.Stream), reply, nil
 }
 
-// Consume implements ContactStore.
-func (c *NodeContact) Consume(ctx context.Context, consumer string) (*ContactDelivery, error) {
+// Consume implements contact.Store.
+func (c *NodeContact) Consume(ctx context.Context, consumer string) (*contact.Delivery, error) {
 	d, err := c.consume(ctx, consumer)
 	if code := errs.CodeOf(err); code == errs.GroupNotFound || code == errs.TopicNotFound {
 		create := proto.StreamGroup{Op: proto.GroupCreate, Key: c.o.Stream, Group: c.o.Group, Create: true, EntriesRead: -1}
@@ -91,7 +68,7 @@ func (c *NodeContact) Consume(ctx context.Context, consumer string) (*ContactDel
 
 // consume tries the consumer's own pending entries, then entries that any consumer has held past the timeout, then new entries. It reads
 // the consumer's own entries with a query, because XREADGROUP would reset their idle time and they would never time out.
-func (c *NodeContact) consume(ctx context.Context, consumer string) (*ContactDelivery, error) {
+func (c *NodeContact) consume(ctx context.Context, consumer string) (*contact.Delivery, error) {
 	for {
 		held, err := c.pending(ctx, proto.StreamQuery{End: proto.StreamIDMax, Count: 1, Consumer: consumer})
 		if err != nil {
@@ -166,8 +143,8 @@ func (c *NodeContact) pending(ctx context.Context, q proto.StreamQuery) ([]proto
 	return answer.Stream.Pending.Entries, nil
 }
 
-func (c *NodeContact) deliveryOf(e *proto.StreamEntry, count uint64) *ContactDelivery {
-	return NewContactDelivery(streamIDText(e.ID), c.o.Fields, func(name string) string {
+func (c *NodeContact) deliveryOf(e *proto.StreamEntry, count uint64) *contact.Delivery {
+	return contact.NewDelivery(streamIDText(e.ID), c.o.Fields, func(name string) string {
 		for i := 0; i+1 < len(e.Fields); i += 2 {
 			if string(e.Fields[i]) == name {
 				return string(e.Fields[i+1])
@@ -177,7 +154,7 @@ func (c *NodeContact) deliveryOf(e *proto.StreamEntry, count uint64) *ContactDel
 	}, int64(max(count, 1)))
 }
 
-// Acknowledge implements ContactStore.
+// Acknowledge implements contact.Store.
 func (c *NodeContact) Acknowledge(ctx context.Context, id string) (int, error) {
 	ms, seq, ok := strings.Cut(id, "-")
 	a, err := strconv.ParseUint(ms, 10, 64)

@@ -6,14 +6,14 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server/wire"
 )
 
 // TestByIDAcrossLeaders (decision 20): a delayed message and a duplicate are found by their IDs, through every node and before
 // and after changes of the leader: before the message is due, from then on, and when the duplicate's original has expired.
 func TestByIDAcrossLeaders(t *testing.T) {
-	nodes := servertest.Nodes(t, 3)
+	nodes := nodetest.Start(t, 3)
 	var bases []string
 	for _, n := range nodes {
 		_, base := start(t, Options{Backend: n, VirtualClock: true})

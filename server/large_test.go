@@ -24,7 +24,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -61,7 +61,7 @@ func patternBytes(seed byte, n int64) []byte {
 }
 
 func TestLargeMessages(t *testing.T) {
-	nodes := servertest.Nodes(t, 3)
+	nodes := nodetest.Start(t, 3)
 	_, base := start(t, Options{Backend: nodes[0], VirtualClock: true})
 	_, other := start(t, Options{Backend: nodes[1]})
 	m := manager{t, base}
@@ -377,7 +377,7 @@ func TestLargeMemory(t *testing.T) {
 	if os.Getenv("TERCET_CAMPAIGN") != "" || os.Getenv("TERCET_TEST_ALL") == "1" {
 		count, n = 10, limits.LargeMessageBytesMax
 	}
-	nodes := servertest.Nodes(t, 3)
+	nodes := nodetest.Start(t, 3)
 	var bases [3]string
 	for i, n := range nodes {
 		_, bases[i] = start(t, Options{Backend: n})

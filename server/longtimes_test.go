@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -17,7 +17,7 @@ func inDays(n int) string { return strconv.Itoa(n * 24 * 3600) }
 
 func TestLongTimesNeedARaisedLimit(t *testing.T) {
 	t.Parallel()
-	nodes := servertest.Nodes(t, 3)
+	nodes := nodetest.Start(t, 3)
 	var bases []string
 	for _, n := range nodes {
 		_, base := start(t, Options{Backend: n})

@@ -19,8 +19,8 @@ import (
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server/internal/request"
-	"tercet.dev/tercet/server/servertest"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -452,7 +452,7 @@ func TestVerifyWaitsForFollowers(t *testing.T) {
 // still has in memory, and goes on serving.
 func TestVerifyReadsDisks(t *testing.T) {
 	t.Parallel()
-	nodes := servertest.Nodes(t, 3)
+	nodes := nodetest.Start(t, 3)
 	_, base := start(t, Options{Backend: nodes[0]})
 	for _, body := range [][]byte{bytes.Repeat([]byte("small"), 100), patternBytes(9, 2<<20)} {
 		id := sendMessage(t, base, "orders", body)
@@ -505,7 +505,7 @@ func damage(t *testing.T, node string, what []byte) {
 // TestStory tells what became of messages, from every node, and what each zone holds of them.
 func TestStory(t *testing.T) {
 	t.Parallel()
-	nodes := servertest.Nodes(t, 3)
+	nodes := nodetest.Start(t, 3)
 	_, base := start(t, Options{Backend: nodes[0], VirtualClock: true})
 	_, other := start(t, Options{Backend: nodes[2], VirtualClock: true})
 	id := sendMessage(t, base, "orders", []byte("hello"), "Content-Type", "text/plain", "Traceparent", "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01")

@@ -7,19 +7,21 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/compat/contact"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/servertest"
 )
 
 // newNode runs a cluster of one node until the test ends.
-func newNode(t testing.TB) *raft.Node { return servertest.Nodes(t, 1)[0] }
+func newNode(t testing.TB) *raft.Node { return nodetest.Start(t, 1)[0] }
 
 // TestBadInput runs the table against a leader and against a follower.
 func TestBadInput(t *testing.T) {
-	nodes := servertest.Nodes(t, 3)
+	nodes := nodetest.Start(t, 3)
 	for _, role := range []raft.Role{raft.Leader, raft.Follower} {
 		t.Run(string(role), func(t *testing.T) {
 			var n *raft.Node
@@ -50,7 +52,7 @@ func TestLimitsOfAllNodes(t *testing.T) {
 	for name, limits := range map[string]auth.Limits{"rate_limited": {RequestsPerSecond: 1e-6, Burst: 4}, "quota_exceeded": {BytesPerDay: 40}} {
 		t.Run(name, func(t *testing.T) {
 			var urls []string
-			nodes := servertest.Nodes(t, 3)
+			nodes := nodetest.Start(t, 3)
 			for _, n := range nodes {
 				_, url := start(t, Options{Backend: n, Authorizer: authenticator(t, scopes, limits)})
 				urls = append(urls, url)
@@ -82,14 +84,14 @@ func TestLimitsOfAllNodes(t *testing.T) {
 
 // A contact message whose reviewer has left is given to the next one, also behind many that others still hold.
 func TestContactBehindMany(t *testing.T) {
-	c := NewNodeContact(newNode(t), ContactOptions{Timeout: time.Hour})
+	c := NewNodeContact(newNode(t), contact.Options{Timeout: time.Hour})
 	if d, err := c.Consume(t.Context(), "new"); d != nil || err != nil { // makes the group
 		t.Fatal(d, err)
 	}
 	var id string
 	for i := range 25 {
 		var err error
-		if id, _, err = c.Produce(t.Context(), ContactMessage{"name", fmt.Sprint(i)}); err != nil {
+		if id, _, err = c.Produce(t.Context(), contact.Message{"name", fmt.Sprint(i)}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -111,10 +113,10 @@ func TestContactBehindMany(t *testing.T) {
 // Consuming a contact message takes it, though it is a GET: no other site's page may. Producing one counts towards the token's bytes.
 func TestContactIsGuarded(t *testing.T) {
 	n := newNode(t)
-	_, open := start(t, Options{Backend: n, Contact: NewNodeContact(n, ContactOptions{})})
+	_, open := start(t, Options{Backend: n, Contact: NewNodeContact(n, contact.Options{})})
 	expect(t, call(t, "GET", open+"/api/messages/consume", nil, "Sec-Fetch-Site", "cross-site"), 403, "forbidden")
 	expect(t, call(t, "GET", open+"/api/messages/consume", nil), 200, "")
-	_, limited := start(t, Options{Backend: n, Contact: NewNodeContact(n, ContactOptions{}),
+	_, limited := start(t, Options{Backend: n, Contact: NewNodeContact(n, contact.Options{}),
 		Authorizer: authenticator(t, map[string]string{"all": "publish"}, auth.Limits{BytesPerDay: 1000})})
 	form := []byte(`{"name":"a","email":"b","message":"` + strings.Repeat("m", 600) + `"}`)
 	for _, want := range []struct {

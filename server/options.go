@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"tercet.dev/tercet/compat/contact"
 	"tercet.dev/tercet/server/auth"
 )
 
@@ -25,7 +26,7 @@ type Options struct {
 	// Authorizer authenticates requests. If it is nil, everything is allowed and the Authorization header is ignored.
 	Authorizer Authorizer
 	// Contact backs the contact-form template's routes, /api/messages/…. If it is nil, they do not exist.
-	Contact ContactStore
+	Contact contact.Store
 	// Regions enables /regions/{region}/… and region failover. It is not meant for other programs to set.
 	Regions regionRouter
 	// Extensions add paths below /v1.

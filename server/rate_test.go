@@ -7,13 +7,13 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server/wire"
 )
 
 // The limit holds across nodes and a change of leader, and the virtual clock refills it.
 func TestRateAcrossLeaders(t *testing.T) {
-	nodes := servertest.Nodes(t, 3)
+	nodes := nodetest.Start(t, 3)
 	var bases []string
 	for _, n := range nodes {
 		_, base := start(t, Options{Backend: n, VirtualClock: true})

@@ -3,12 +3,12 @@ package server
 import (
 	"testing"
 
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server/wire"
 )
 
 func TestRoleHeader(t *testing.T) {
-	nodes := servertest.Nodes(t, 3)
+	nodes := nodetest.Start(t, 3)
 	var bases []string
 	for _, n := range nodes {
 		_, base := start(t, Options{Backend: n})

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"tercet.dev/tercet/compat/contact"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/internal/httpconn"
@@ -38,7 +39,7 @@ type Server struct {
 	hostSeen   atomic.Pointer[string]
 	routes     routeTable
 	pages      http.Handler
-	contact    ContactStore
+	contact    contact.Store
 	regions    regionRouter
 	// leaderless is set while this node knows no leader and may have to pass publishes to a neighbouring region. The region router owns the
 	// flag; keeping a pointer here saves each publish an interface call.

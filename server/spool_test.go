@@ -15,7 +15,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -67,7 +67,7 @@ func sendBatchOf(t *testing.T, base, topic, contentType string, body []byte, chu
 
 // TestLargeBatches: batches that do not fit one entry, in both framings, with messages of all sizes.
 func TestLargeBatches(t *testing.T) {
-	nodes := servertest.Nodes(t, 3)
+	nodes := nodetest.Start(t, 3)
 	dir := t.TempDir()
 	_, base := start(t, Options{Backend: nodes[0], VirtualClock: true, Spool: dir})
 	_, other := start(t, Options{Backend: nodes[1]})

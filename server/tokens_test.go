@@ -13,8 +13,8 @@ import (
 
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server/auth"
-	"tercet.dev/tercet/server/servertest"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -50,7 +50,7 @@ func (a lateTokens) Reload(context.Context) error {
 }
 
 func TestRequestWaitsForTheFirstLoadOnceThereIsALeader(t *testing.T) {
-	n := servertest.Nodes(t, 1)[0]
+	n := nodetest.Start(t, 1)[0]
 	waitFor(t, func() bool { return n.Status().Leader != "" })
 	for secret, want := range map[string]int{"n-secret": 201, "wrong": 401} {
 		a, err := auth.New(auth.Options{Stored: true})
@@ -67,7 +67,7 @@ func TestRequestWaitsForTheFirstLoadOnceThereIsALeader(t *testing.T) {
 
 // TestTokens makes, uses, rotates and revokes tokens over two nodes.
 func TestTokens(t *testing.T) {
-	nodes := servertest.Nodes(t, 3)
+	nodes := nodetest.Start(t, 3)
 	var log bytes.Buffer
 	var mu sync.Mutex
 	logger := hclog.New(&hclog.LoggerOptions{Output: &log, Mutex: &mu})

@@ -9,33 +9,33 @@ import (
 
 	"github.com/valkey-io/valkey-go"
 
+	"tercet.dev/tercet/compat/contact"
 	"tercet.dev/tercet/compat/gateway/internal/tuple"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server"
 )
 
-// Contact implements server.ContactStore, the storage behind the contact-form example's HTTP routes, on a Valkey stream. It writes plain
+// Contact implements contact.Store, the storage behind the contact-form example's HTTP routes, on a Valkey stream. It writes plain
 // entries and reads them with one consumer group; a pending entry that times out can be claimed by another consumer.
 type Contact struct {
 	g *Gateway
-	o server.ContactOptions
+	o contact.Options
 }
 
 // Contact returns the store for the contact-form template's routes, backed by this gateway's upstream.
-func (g *Gateway) Contact(o server.ContactOptions) *Contact {
+func (g *Gateway) Contact(o contact.Options) *Contact {
 	o.SetDefaults()
 	return &Contact{g: g, o: o}
 }
 
-// Topic implements server.ContactStore.
+// Topic implements contact.Store.
 func (c *Contact) Topic() string { return c.o.Stream }
 
-// Fields implements server.ContactStore.
+// Fields implements contact.Store.
 func (c *Contact) Fields() []string { return c.o.Fields }
 
-// Produce implements server.ContactStore.
-func (c *Contact) Produce(ctx context.Context, m server.ContactMessage) (id string, stored raft.Reply, err error) {
+// Produce implements contact.Store.
+func (c *Contact) Produce(ctx context.Context, m contact.Message) (id string, stored raft.Reply, err error) {
 	job := &publishJob{topic: c.o.Stream, durability: c.g.o.Worth, add: append([]string{"MAXLEN", "~", strconv.FormatUint(c.o.Keep, 10), "*"}, m...)}
 	if stored, err = c.g.store(ctx, job, false); err != nil {
 		return "", stored, err
@@ -43,8 +43,8 @@ func (c *Contact) Produce(ctx context.Context, m server.ContactMessage) (id stri
 	return entryID(job.ids[0]), stored, nil
 }
 
-// Consume implements server.ContactStore.
-func (c *Contact) Consume(ctx context.Context, consumer string) (d *server.ContactDelivery, err error) {
+// Consume implements contact.Store.
+func (c *Contact) Consume(ctx context.Context, consumer string) (d *contact.Delivery, err error) {
 	err = c.g.up.call(ctx, false, func(v valkey.Client) error {
 		d, err = c.consume(ctx, v, consumer)
 		if err != nil && strings.HasPrefix(err.Error(), "NOGROUP") {
@@ -59,7 +59,7 @@ func (c *Contact) Consume(ctx context.Context, consumer string) (d *server.Conta
 }
 
 // consume returns one of the consumer's own pending entries, or else one that has timed out, or else a new one.
-func (c *Contact) consume(ctx context.Context, v valkey.Client, consumer string) (*server.ContactDelivery, error) {
+func (c *Contact) consume(ctx context.Context, v valkey.Client, consumer string) (*contact.Delivery, error) {
 	// Use XPENDING: XREADGROUP would count another delivery and reset the idle time on every call.
 	for {
 		rows, err := v.Do(ctx, v.B().Xpending().Key(c.o.Stream).Group(c.o.Group).Start("-").End("+").Count(1).Consumer(consumer).Build()).ToArray()
@@ -147,11 +147,11 @@ func pendingOf(row valkey.ValkeyMessage) (p pendingEntry, err error) {
 	return p, err
 }
 
-func (c *Contact) delivery(e valkey.XRangeEntry, count int64) *server.ContactDelivery {
-	return server.NewContactDelivery(e.ID, c.o.Fields, func(name string) string { return e.FieldValues[name] }, count)
+func (c *Contact) delivery(e valkey.XRangeEntry, count int64) *contact.Delivery {
+	return contact.NewDelivery(e.ID, c.o.Fields, func(name string) string { return e.FieldValues[name] }, count)
 }
 
-// Acknowledge implements server.ContactStore.
+// Acknowledge implements contact.Store.
 func (c *Contact) Acknowledge(ctx context.Context, id string) (int, error) {
 	if _, ok := parseID(id); !ok {
 		return 0, nil // not a valid ID, so no such message

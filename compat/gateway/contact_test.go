@@ -7,16 +7,16 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/compat/contact"
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
-	"tercet.dev/tercet/server"
 )
 
 // TestContact sends the template's three requests as they stand in its README.
 func TestContact(t *testing.T) {
 	testenv.Integration(t)
 	r := redistest.Start(t)
-	a := openContact(t, Options{Target: Target{Addr: r.Addr()}}, server.ContactOptions{Timeout: time.Hour})
+	a := openContact(t, Options{Target: Target{Addr: r.Addr()}}, contact.Options{Timeout: time.Hour})
 
 	produce := func(body string) answer {
 		return a.call("POST", "/api/messages/produce", body, "Content-Type", "application/json")
@@ -49,7 +49,7 @@ func TestContact(t *testing.T) {
 		t.Errorf("a third reviewer sees %s", got)
 	}
 	// What was held too long, which for this gateway is no time at all, goes to whoever asks next.
-	hasty := openContact(t, Options{Target: Target{Addr: r.Addr()}}, server.ContactOptions{Timeout: time.Millisecond})
+	hasty := openContact(t, Options{Target: Target{Addr: r.Addr()}}, contact.Options{Timeout: time.Millisecond})
 	testenv.Until(t, "the time-out", func() error {
 		if got := consumeFrom(hasty, "?consumer=fourth"); !strings.Contains(got, `"deliveryCount":2`) {
 			return fmt.Errorf("%s", got)
@@ -57,7 +57,7 @@ func TestContact(t *testing.T) {
 		return nil
 	})
 	// So does one that stands behind many which others still hold.
-	crowd := openContact(t, Options{Target: Target{Addr: r.Addr()}}, server.ContactOptions{Stream: "crowd", Timeout: time.Hour})
+	crowd := openContact(t, Options{Target: Target{Addr: r.Addr()}}, contact.Options{Stream: "crowd", Timeout: time.Hour})
 	r.Do("XGROUP", "CREATE", "crowd", "contact-processors", "0", "MKSTREAM")
 	for i := range 12 {
 		r.Do("XADD", "crowd", fmt.Sprintf("%d-1", i+1), "name", fmt.Sprint("sender ", i+1))
@@ -78,7 +78,7 @@ func TestContact(t *testing.T) {
 			t.Errorf("acknowledged %s: %s", id, got)
 		}
 	}
-	other := openContact(t, Options{Target: Target{Addr: r.Addr()}}, server.ContactOptions{Stream: "orders", Fields: []string{"sku", "note"}})
+	other := openContact(t, Options{Target: Target{Addr: r.Addr()}}, contact.Options{Stream: "orders", Fields: []string{"sku", "note"}})
 	other.status(400, other.call("POST", "/api/messages/produce", `{"sku": "7"}`))
 	other.status(201, other.call("POST", "/api/messages/produce", `{"note": "now", "name": "Ada", "sku": "7"}`))
 	if got := consumeFrom(other, ""); !strings.Contains(got, `"sku":"7","note":"now","timestamp":"`) || strings.Contains(got, "Ada") {

@@ -15,10 +15,10 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/compat/contact"
 	"tercet.dev/tercet/internal/testing/faultproxy"
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
-	"tercet.dev/tercet/server"
 )
 
 // TestDurabilityIsTold publishes with and without replicas: every answer says what the publish is worth, and what is not worth enough is no success.
@@ -63,7 +63,7 @@ func TestDurabilityIsTold(t *testing.T) {
 	if got := waiting.call("GET", "/v1/cluster", "").body; !strings.Contains(got, `"durability":"replicas=1"`) {
 		t.Errorf("GET /v1/cluster: %s", got)
 	}
-	if _, stored, err := waiting.g.Contact(server.ContactOptions{}).Produce(t.Context(), []string{"a", "b"}); err != nil || stored.Zones != 1 {
+	if _, stored, err := waiting.g.Contact(contact.Options{}).Produce(t.Context(), []string{"a", "b"}); err != nil || stored.Zones != 1 {
 		t.Errorf("a replica in an unknown zone counts as %d zones, %v", stored.Zones, err)
 	}
 

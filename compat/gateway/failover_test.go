@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/valkey-io/valkey-go"
 
+	"tercet.dev/tercet/compat/contact"
 	"tercet.dev/tercet/internal/testing/faultproxy"
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -166,7 +167,7 @@ func TestSilentConnection(t *testing.T) {
 			e := faultproxy.New(t, f.Addr())
 			toLose.Store(e)
 			front := server.Options{Limits: server.Limits{RequestTimeout: time.Minute}}
-			a := openServer(t, Options{Target: Target{Addr: e.Addr(), Mode: Single, timeout: responseTimeout}}, front, server.ContactOptions{})
+			a := openServer(t, Options{Target: Target{Addr: e.Addr(), Mode: Single, timeout: responseTimeout}}, front, contact.Options{})
 			a.send("t", "x")
 			got, err := a.try(t.Context(), "POST", "/api/v3/topic/t", body, c.headers...)
 			if err != nil || toLose.Load() != nil {

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/compat/contact"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -471,7 +472,7 @@ func TestWaitsEnd(t *testing.T) {
 	if got := <-stopped; got.status != 503 || !strings.Contains(got.body, "draining") {
 		t.Errorf("a wait at a gateway that stops: %d %s", got.status, got.body)
 	}
-	b := openServer(t, Options{Target: Target{Addr: r.Addr()}}, server.Options{Limits: server.Limits{RequestTimeout: time.Millisecond}}, server.ContactOptions{})
+	b := openServer(t, Options{Target: Target{Addr: r.Addr()}}, server.Options{Limits: server.Limits{RequestTimeout: time.Millisecond}}, contact.Options{})
 	r.Kill()
 	if got := b.call("POST", "/api/v3/topic/t/consumer/g", "", "Accept", ndjson, "Tercet-Wait-Seconds", "1"); got.status < 500 {
 		t.Errorf("a wait without an upstream: %d %s", got.status, got.body)

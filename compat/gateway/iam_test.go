@@ -22,6 +22,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/valkey-io/valkey-go"
 
+	"tercet.dev/tercet/compat/contact"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/faultproxy"
 	"tercet.dev/tercet/internal/testing/redistest"
@@ -224,7 +225,7 @@ func TestIAMLogin(t *testing.T) {
 	}
 	iam.Now, iam.relogin = clock, 50*time.Millisecond
 	registry := prometheus.NewRegistry()
-	a := openServer(t, Options{Target: Target{Addr: s.Addr(), Mode: Single, IAM: iam}, Registerer: registry}, server.Options{Registerer: registry, Gatherer: registry}, server.ContactOptions{})
+	a := openServer(t, Options{Target: Target{Addr: s.Addr(), Mode: Single, IAM: iam}, Registerer: registry}, server.Options{Registerer: registry, Gatherer: registry}, contact.Options{})
 	a.send("t", "one")
 	if age := a.metric("tercet_gateway_token_age_seconds"); age < 0 || age > 3600 {
 		t.Errorf("the token is %v seconds old", age)

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"go.uber.org/goleak"
 
+	"tercet.dev/tercet/compat/contact"
 	"tercet.dev/tercet/server"
 )
 
@@ -25,15 +26,15 @@ func TestMain(m *testing.M) {
 // open opens a gateway on the target with an HTTP server in front of it.
 func open(t *testing.T, o Options) *api {
 	t.Helper()
-	return openServer(t, o, server.Options{}, server.ContactOptions{})
+	return openServer(t, o, server.Options{}, contact.Options{})
 }
 
-func openContact(t *testing.T, o Options, contact server.ContactOptions) *api {
+func openContact(t *testing.T, o Options, form contact.Options) *api {
 	t.Helper()
-	return openServer(t, o, server.Options{}, contact)
+	return openServer(t, o, server.Options{}, form)
 }
 
-func openServer(t *testing.T, o Options, front server.Options, contact server.ContactOptions) *api {
+func openServer(t *testing.T, o Options, front server.Options, form contact.Options) *api {
 	t.Helper()
 	o.Logger = hclog.New(&hclog.LoggerOptions{Output: testWriter{t}, Level: hclog.Info})
 	// Machines stand still for seconds.
@@ -43,7 +44,7 @@ func openServer(t *testing.T, o Options, front server.Options, contact server.Co
 	if err != nil {
 		t.Fatal(err)
 	}
-	front.Backend, front.Contact = g, g.Contact(contact)
+	front.Backend, front.Contact = g, g.Contact(form)
 	s, err := server.New(front)
 	if err != nil {
 		t.Fatal(err)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"tercet.dev/tercet/compat/contact"
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/server"
@@ -36,7 +37,7 @@ func (a *api) metric(series string) float64 {
 func TestMetrics(t *testing.T) {
 	testenv.Integration(t)
 	registry := prometheus.NewRegistry()
-	a := openServer(t, Options{Target: Target{Addr: redistest.Start(t).Addr()}, Registerer: registry}, server.Options{Registerer: registry, Gatherer: registry}, server.ContactOptions{})
+	a := openServer(t, Options{Target: Target{Addr: redistest.Start(t).Addr()}, Registerer: registry}, server.Options{Registerer: registry, Gatherer: registry}, contact.Options{})
 	a.send("t", "x")
 	m := a.one("t", "g", "x")
 	a.status(409, a.byID("t", "g", m.ID))

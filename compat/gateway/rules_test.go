@@ -13,11 +13,12 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"tercet.dev/tercet/compat/contact"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server"
-	"tercet.dev/tercet/server/servertest"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -256,7 +257,7 @@ func TestSameAsCluster(t *testing.T) {
 func TestNativeReadIsNoLoss(t *testing.T) {
 	testenv.Integration(t)
 	mock, registry := startServerless(t), prometheus.NewRegistry()
-	a := openServer(t, Options{Target: mock.target, Registerer: registry}, server.Options{Registerer: registry, Gatherer: registry}, server.ContactOptions{})
+	a := openServer(t, Options{Target: mock.target, Registerer: registry}, server.Options{Registerer: registry, Gatherer: registry}, contact.Options{})
 	a.none("t", "g")
 	a.send("t", "a")
 	mock.Do("XREADGROUP", "GROUP", "g", "native", "NOACK", "STREAMS", "t", ">")
@@ -308,7 +309,7 @@ func newQueue(a *api, b server.Backend, topic string) *queue {
 }
 
 func clusterBackend(t *testing.T) backend {
-	node := servertest.Nodes(t, 1)[0]
+	node := nodetest.Start(t, 1)[0]
 	s, err := server.New(server.Options{Backend: node, Limits: server.Limits{RequestTimeout: time.Minute}})
 	if err != nil {
 		t.Fatal(err)
@@ -342,7 +343,7 @@ func gatewayBackend(t *testing.T) backend {
 		o := Options{Target: mock.target, MaxDeliveries: p.MaxDeliveries, Park: p.Park, Registerer: registry}
 		mock.databases++
 		o.Target.Database = mock.databases
-		a := openServer(t, o, server.Options{Registerer: registry, Gatherer: registry}, server.ContactOptions{})
+		a := openServer(t, o, server.Options{Registerer: registry, Gatherer: registry}, contact.Options{})
 		mock.Do("-n", strconv.Itoa(mock.databases), "SET", tasksKey, "no set, so that only the test sweeps")
 		q := newQueue(a, a.g, topic)
 		q.trim = func(length uint64) {

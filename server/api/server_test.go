@@ -12,15 +12,15 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server"
-	"tercet.dev/tercet/server/servertest"
 	"tercet.dev/tercet/server/wire"
 )
 
 // serve runs a node and its HTTP server and returns a client of it.
 func serve(t *testing.T) *Client {
 	t.Helper()
-	s, err := server.New(server.Options{Backend: servertest.Nodes(t, 1)[0], VirtualClock: true})
+	s, err := server.New(server.Options{Backend: nodetest.Start(t, 1)[0], VirtualClock: true})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,8 +14,8 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server/backup"
-	"tercet.dev/tercet/server/servertest"
 )
 
 // TestConsistentUnderLoad backs up each node while publishes go on. A restored node has every message that was
@@ -23,7 +23,7 @@ import (
 func TestConsistentUnderLoad(t *testing.T) {
 	t.Parallel()
 	const size = 200
-	nodes := servertest.Nodes(t, 3)
+	nodes := nodetest.Start(t, 3)
 	publisher := serve(t, nodes[0])
 	var acknowledged atomic.Int64
 	var stop atomic.Bool
@@ -72,7 +72,7 @@ func TestDir(t *testing.T) {
 func testStore(t *testing.T, s backup.Store) {
 	const size, count = 512 << 10, 24
 	ctx := t.Context()
-	c := serve(t, servertest.Nodes(t, 1)[0])
+	c := serve(t, nodetest.Start(t, 1)[0])
 	fill(t, c, count, size)
 	listed := func(want ...*backup.Manifest) {
 		t.Helper()

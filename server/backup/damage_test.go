@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server/backup"
-	"tercet.dev/tercet/server/servertest"
 )
 
 // flip inverts one bit of a file in place. at chooses the offset from the content, or returns -1 to leave the file alone.
@@ -42,7 +42,7 @@ func TestDamagedNode(t *testing.T) {
 	t.Parallel()
 	const size, count = 16 << 10, 40
 	s, dir := backup.Dir(t.TempDir()), filepath.Join(t.TempDir(), "data")
-	original := serve(t, servertest.Nodes(t, 1)[0])
+	original := serve(t, nodetest.Start(t, 1)[0])
 	fill(t, original, count, size)
 	m, _ := create(t, s, original)
 	if _, err := backup.Restore(t.Context(), s, m, dir, "n7", noProgress); err != nil {
@@ -92,7 +92,7 @@ func TestDamagedChunk(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			ctx, s := t.Context(), backup.Dir(t.TempDir())
-			c := serve(t, servertest.Nodes(t, 1)[0])
+			c := serve(t, nodetest.Start(t, 1)[0])
 			fill(t, c, count, size)
 			var all []*backup.Manifest
 			for range 3 {

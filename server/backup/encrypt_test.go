@@ -14,8 +14,8 @@ import (
 
 	"filippo.io/age"
 
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server/backup"
-	"tercet.dev/tercet/server/servertest"
 )
 
 func newKey(t *testing.T) (*age.X25519Identity, *backup.Recipients) {
@@ -47,7 +47,7 @@ func TestEncrypted(t *testing.T) {
 		t.Fatal(err)
 	}
 	a, b := alice.Recipient().String(), bob.Recipient().String()
-	c := serve(t, servertest.Nodes(t, 1)[0])
+	c := serve(t, nodetest.Start(t, 1)[0])
 	fill(t, c, count, size)
 	first := createWith(t, s, c, options(recipients(t, a, b)))
 	if err := send(ctx, c, count, size); err != nil {
@@ -128,7 +128,7 @@ func TestEncrypted(t *testing.T) {
 // TestEncryptionNeedsNodeSupport uses a node that ignores the recipients, as an older release does.
 func TestEncryptionNeedsNodeSupport(t *testing.T) {
 	t.Parallel()
-	s, c := backup.Dir(t.TempDir()), serve(t, servertest.Nodes(t, 1)[0])
+	s, c := backup.Dir(t.TempDir()), serve(t, nodetest.Start(t, 1)[0])
 	_, to := newKey(t)
 	_, err := backup.Create(t.Context(), s, func(ctx context.Context, request []byte, _ string) (io.ReadCloser, error) {
 		return source(c)(ctx, request, "")

@@ -10,12 +10,12 @@ import (
 
 	dto "github.com/prometheus/client_model/go"
 
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server/backup"
-	"tercet.dev/tercet/server/servertest"
 )
 
 // TestRecord records a backup, which a restored cluster neither inherits nor accepts.
@@ -28,7 +28,7 @@ func TestRecord(t *testing.T) {
 			t.Errorf("the metric is %v, want %d: %v", m.GetGauge(), want, err)
 		}
 	}
-	n, s := servertest.Nodes(t, 1)[0], backup.Dir(t.TempDir())
+	n, s := nodetest.Start(t, 1)[0], backup.Dir(t.TempDir())
 	c := serve(t, n)
 	m, _ := create(t, s, c)
 	expectMetric(n, 0)
@@ -54,7 +54,7 @@ func TestRecord(t *testing.T) {
 
 func TestEveryNodeReturnsTheNewRecord(t *testing.T) {
 	t.Parallel()
-	nodes := servertest.Nodes(t, 3)
+	nodes := nodetest.Start(t, 3)
 	var clients []*client.Client
 	for _, n := range nodes {
 		clients = append(clients, serve(t, n))

@@ -15,12 +15,13 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/compat"
+	"tercet.dev/tercet/compat/contact"
 	"tercet.dev/tercet/internal/input/problems"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
-	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/certs"
 	"tercet.dev/tercet/server/nodecert"
 	"tercet.dev/tercet/server/push"
@@ -56,7 +57,7 @@ type Config struct {
 	AwaitCell          bool
 	Valkey             ValkeyConfig
 	Security           SecurityConfig
-	Contact            server.ContactOptions
+	Contact            contact.Options
 	Failover           region.Config
 
 	// FullGrace keeps a stopping node serving for all of DrainGrace, even with no connection open.

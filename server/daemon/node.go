@@ -20,6 +20,7 @@ import (
 	"tercet.dev/tercet/internal/buildinfo"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
+	"tercet.dev/tercet/server/aclusers"
 	"tercet.dev/tercet/server/backup"
 	"tercet.dev/tercet/server/debug"
 	"tercet.dev/tercet/server/internal/cell"
@@ -316,7 +317,7 @@ func (n *Node) extensions(scheduler *schedule.Scheduler) []server.Extension {
 		readers.Extension(&n.readers, n.cells),
 		n.cells.AtRoot(n.jobQueues.Extension(), "", jobqueues.ListPath),
 		n.cells.AtRoot(n.regions.Extension(), region.ResidencyTable, "/v1/regions", "/v1/topics/{topic}/residency"),
-		n.cells.AtRoot(n.cells.GuardCredentials(compat.UsersExtension(n.valkeyBackend(), n.cfg.Valkey.ACL)), ""),
+		n.cells.AtRoot(n.cells.GuardCredentials(aclusers.Extension(n.valkeyBackend(), n.cfg.Valkey.ACL)), ""),
 		n.guardCells(n.cells.Extension()),
 	}
 }

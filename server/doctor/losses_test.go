@@ -7,17 +7,18 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server"
-	"tercet.dev/tercet/server/servertest"
 )
 
 // groupsAfter returns the facts about the groups of a node that has applied some commands.
 func groupsAfter(t *testing.T, commands ...proto.Command) *Facts {
-	node := servertest.Nodes(t, 1)[0]
+	node := nodetest.Start(t, 1)[0]
 	handler, err := server.New(server.Options{Backend: node})
 	if err != nil {
 		t.Fatal(err)

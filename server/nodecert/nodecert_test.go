@@ -20,12 +20,12 @@ import (
 
 	"go.uber.org/goleak"
 
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server"
-	"tercet.dev/tercet/server/api"
-	"tercet.dev/tercet/server/servertest"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -53,7 +53,7 @@ type member struct {
 // found makes a cluster with an authority.
 func found(t *testing.T, ahead time.Duration) *member {
 	t.Helper()
-	m := &member{t: t, backend: servertest.Nodes(t, 1)[0], clock: new(clock)}
+	m := &member{t: t, backend: nodetest.Start(t, 1)[0], clock: new(clock)}
 	m.clock.advance(ahead)
 	m.tokens = tokens{b: m.backend, now: m.clock.now}
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
@@ -317,7 +317,7 @@ func TestFounding(t *testing.T) {
 // TestHandOver: the authority moves from the founding nodes' directories into the replicated state, whichever of them
 // comes first and however often they start before.
 func TestHandOver(t *testing.T) {
-	backend := Backend(servertest.Nodes(t, 1)[0])
+	backend := Backend(nodetest.Start(t, 1)[0])
 	token := NewFounding(time.Now())
 	ctx := context.Background()
 	for _, name := range []string{"n1", "n2"} {
@@ -485,7 +485,7 @@ func TestRotate(t *testing.T) {
 
 // TestTokensOfFiles: where the certificates are the operator's, there is nothing to make tokens for.
 func TestTokensOfFiles(t *testing.T) {
-	node := servertest.Nodes(t, 1)[0]
+	node := nodetest.Start(t, 1)[0]
 	s, err := server.New(server.Options{Backend: node, Extensions: []server.Extension{Extension(node)}})
 	if err != nil {
 		t.Fatal(err)

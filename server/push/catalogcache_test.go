@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -47,7 +47,7 @@ func TestOnlyChangedSubscriptionsAreDecodedAgain(t *testing.T) {
 
 // BenchmarkCreate adds subscriptions to one node. Compare -benchtime 100x with 400x to see how the cost grows.
 func BenchmarkCreate(b *testing.B) {
-	d, err := New(Options{Backend: servertest.Nodes(b, 1)[0], Allow: loopback})
+	d, err := New(Options{Backend: nodetest.Start(b, 1)[0], Allow: loopback})
 	if err != nil {
 		b.Fatal(err)
 	}

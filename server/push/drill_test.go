@@ -20,9 +20,9 @@ import (
 	"tercet.dev/tercet/internal/sys/freeport"
 	"tercet.dev/tercet/internal/testing/testcert"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/auth"
-	"tercet.dev/tercet/server/servertest"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -308,7 +308,7 @@ func TestEndpointThrottles(t *testing.T) {
 
 // A redirect is not followed, a name that leads to a private address is not dialled, and neither are the cluster's own.
 func TestForbiddenTargets(t *testing.T) {
-	node := servertest.Nodes(t, 1)[0]
+	node := nodetest.Start(t, 1)[0]
 	r := newRigOf(t, node, nil)
 	var reached atomic.Int32
 	internal := httptest.NewTLSServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { reached.Add(1) }))
@@ -453,7 +453,7 @@ func TestRotation(t *testing.T) {
 
 // Another node that leads pushes; the one that led stops, and its requests in progress still count.
 func TestLeadershipMoves(t *testing.T) {
-	nodes := servertest.Nodes(t, 3)
+	nodes := nodetest.Start(t, 3)
 	app := newEndpointServer(t)
 	var rigs []*rig
 	for _, n := range nodes {

@@ -8,7 +8,7 @@ import (
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/census"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -24,7 +24,7 @@ func (b threePages) Query(ctx context.Context, q proto.Query) (proto.Answer, err
 
 func TestRedriveComparesOnePageUnlessItIsADryRun(t *testing.T) {
 	t.Parallel()
-	node := servertest.Nodes(t, 1)[0]
+	node := nodetest.Start(t, 1)[0]
 	r, app := newRigWith(t, node, threePages{node}, loopback), newEndpointServer(t)
 	former := wire.ApplicationDeployment{ID: "d1", Routes: []wire.ApplicationRoute{{Topic: "t", ConsumerGroup: "former", Endpoint: app.URL}}}
 	if err := r.RecordApplication(t.Context(), wire.Application{Source: "shop", Deployments: []wire.ApplicationDeployment{former}}, false); err != nil {

@@ -8,7 +8,7 @@ import (
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -24,7 +24,7 @@ func (b unreadableGroup) Query(ctx context.Context, q proto.Query) (proto.Answer
 
 func TestIncompletePlanHasOnlyCertainErrors(t *testing.T) {
 	t.Parallel()
-	node := servertest.Nodes(t, 1)[0]
+	node := nodetest.Start(t, 1)[0]
 	r, app := newRigWith(t, node, unreadableGroup{node}, loopback), newEndpointServer(t)
 	r.d.schedules = func(context.Context) ([]wire.PlanSchedule, error) { return nil, errs.Of(errs.NoLeader) }
 	r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, Source: "shop", Paused: true})

@@ -16,14 +16,14 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server"
-	"tercet.dev/tercet/server/api"
-	"tercet.dev/tercet/server/servertest"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -45,7 +45,7 @@ var loopback = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8"), netip.MustPa
 func newRig(t *testing.T) *rig {
 	t.Helper()
 	t.Parallel()
-	return newRigOf(t, servertest.Nodes(t, 1)[0], loopback)
+	return newRigOf(t, nodetest.Start(t, 1)[0], loopback)
 }
 
 func newRigOf(t *testing.T, node *raft.Node, allow []netip.Prefix) *rig {
@@ -68,7 +68,7 @@ func atBothLevels(t *testing.T, run func(t *testing.T, r *rig)) {
 	t.Run("level 4", func(t *testing.T) { run(t, newRig(t)) })
 	t.Run("level 3", func(t *testing.T) {
 		t.Parallel()
-		node := servertest.Nodes(t, 1)[0]
+		node := nodetest.Start(t, 1)[0]
 		run(t, newRigWith(t, node, belowLevelFour{node}, loopback))
 	})
 }

@@ -9,7 +9,7 @@ import (
 	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -33,7 +33,7 @@ func TestUnreadableMessageKeepsItsDeliveryAndHoldsUpNoOther(t *testing.T) {
 	for name, batchSize := range map[string]*int64{"single": nil, "batch": n64(10)} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			node := missingPack{servertest.Nodes(t, 1)[0], new(atomic.Bool)}
+			node := missingPack{nodetest.Start(t, 1)[0], new(atomic.Bool)}
 			r, app := newRigWith(t, node.Node, node, loopback), newEndpointServer(t)
 			r.publish("t", "unreadable", "Content-Type", "text/plain")
 			r.publish("t", "intact", "Content-Type", "text/plain")

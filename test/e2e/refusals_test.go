@@ -13,9 +13,9 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/auth"
-	"tercet.dev/tercet/server/servertest"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -55,7 +55,7 @@ func TestSDKRefusals(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
 	harness.InstallPackages(t, "sdk")
-	node := servertest.Nodes(t, 1)[0]
+	node := nodetest.Start(t, 1)[0]
 	serve := func(o server.Options) string {
 		t.Helper()
 		o.Backend = refusing{node}

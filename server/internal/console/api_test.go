@@ -19,9 +19,9 @@ import (
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/auth"
-	"tercet.dev/tercet/server/servertest"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
 )
@@ -88,7 +88,7 @@ func topicNames(l list) (names []string) {
 }
 
 func TestAPI(t *testing.T) {
-	nodes := servertest.Nodes(t, 3)
+	nodes := nodetest.Start(t, 3)
 	leader := slices.IndexFunc(nodes, func(n *raft.Node) bool { return n.Status().Role == raft.Leader })
 	nodes[0], nodes[leader] = nodes[leader], nodes[0]
 	s, second, third := newSite(t, nodes[0]), newSite(t, nodes[1]), newSite(t, nodes[2])

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/testing/testenv"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server/doctor/finding"
-	"tercet.dev/tercet/server/servertest"
 )
 
 func TestChecksAreSharedAndFresh(t *testing.T) {
@@ -41,7 +41,7 @@ func TestChecksAreSharedAndFresh(t *testing.T) {
 }
 
 func TestFindingsNeedTheMonitorScope(t *testing.T) {
-	s := newSite(t, servertest.Nodes(t, 1)[0])
+	s := newSite(t, nodetest.Start(t, 1)[0])
 	s.console.checks.diagnose = func(context.Context) ([]finding.Finding, error) {
 		return []finding.Finding{{Check: "groups", Status: finding.Failure, Message: "secrets is stuck"}}, nil
 	}
@@ -54,7 +54,7 @@ func TestFindingsNeedTheMonitorScope(t *testing.T) {
 }
 
 func TestHealthOfATopicScopedToken(t *testing.T) {
-	node := servertest.Nodes(t, 1)[0]
+	node := nodetest.Start(t, 1)[0]
 	for topic, want := range map[string]string{"": levelOK, "secrets": levelOK, "o*": levelOK, "orders": levelCritical} {
 		s := newSite(t, node)
 		s.console.checks.diagnose = func(context.Context) ([]finding.Finding, error) {
@@ -69,7 +69,7 @@ func TestHealthOfATopicScopedToken(t *testing.T) {
 }
 
 func TestFailingSchedulesWithoutDiagnose(t *testing.T) {
-	s := newSite(t, servertest.Nodes(t, 1)[0])
+	s := newSite(t, nodetest.Start(t, 1)[0])
 	s.console.checks.diagnose = diagnoseSchedules(func(context.Context) (map[string]int, error) { return map[string]int{"orders": 1, "audit": 2}, nil })
 	for token, want := range map[string]string{"monitor": `"audit": 2`, "team": `"orders": 1`, "shop": "healthy."} {
 		testenv.Eventually(t, want, func() bool { return strings.Contains(s.health(token).Summary, want) })
@@ -90,7 +90,7 @@ func TestFindingsLinkToTheirPages(t *testing.T) {
 }
 
 func TestScopedTokenSeesThatTheClusterIsImpaired(t *testing.T) {
-	s := newSite(t, servertest.Nodes(t, 1)[0])
+	s := newSite(t, nodetest.Start(t, 1)[0])
 	s.console.checks.diagnose = func(context.Context) ([]finding.Finding, error) {
 		return []finding.Finding{{Check: "disk", Status: finding.Failure, Message: "n1 is full"}}, nil
 	}

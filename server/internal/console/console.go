@@ -16,11 +16,11 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"tercet.dev/tercet/compat/advice"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/raft/access/need"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/doctor/finding"
-	"tercet.dev/tercet/server/wire"
 )
 
 //go:embed openapi.yaml
@@ -42,7 +42,7 @@ type Options struct {
 
 // Valkey is what the console reads of the node's Valkey port. *compat.Server implements it.
 type Valkey interface {
-	Activity(maxClients int) (wire.ValkeyActivity, error)
+	Activity(maxClients int) (advice.Activity, error)
 }
 
 // Console samples one node and serves the console.

@@ -10,10 +10,10 @@ import (
 	"sync"
 	"time"
 
+	"tercet.dev/tercet/compat/advice"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
-	"tercet.dev/tercet/server/wire"
 )
 
 const (
@@ -59,7 +59,7 @@ func (c *Console) sampleTraffic(ctx context.Context) {
 	for {
 		began := time.Now()
 		if slices.ContainsFunc(c.node.Status().Nodes, func(n raft.NodeStatus) bool { return n.Valkey != "" }) {
-			c.traffic.record(began, askMembers[*wire.ValkeyActivity](c, subjectValkey, []byte(withoutClients)))
+			c.traffic.record(began, askMembers[*advice.Activity](c, subjectValkey, []byte(withoutClients)))
 		}
 		if !syncutil.Sleep(ctx, sampleInterval-time.Since(began)) {
 			return
@@ -67,7 +67,7 @@ func (c *Console) sampleTraffic(ctx context.Context) {
 	}
 }
 
-func (t *traffic) record(at time.Time, replies []reply[*wire.ValkeyActivity]) {
+func (t *traffic) record(at time.Time, replies []reply[*advice.Activity]) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var sample trafficSample

@@ -6,14 +6,14 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/compat/advice"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/wire"
 )
 
-type valkeyReply = reply[*wire.ValkeyActivity]
+type valkeyReply = reply[*advice.Activity]
 
 func counted(node string, gets, sets uint64) valkeyReply {
-	activity := wire.ValkeyActivity{Connections: 1, Calls: map[string]uint64{"get": gets, "set": sets}}
+	activity := advice.Activity{Connections: 1, Calls: map[string]uint64{"get": gets, "set": sets}}
 	return valkeyReply{node: raft.NodeStatus{ID: node}, value: &activity}
 }
 
@@ -31,7 +31,7 @@ func TestTrafficSumsTheNodes(t *testing.T) {
 		{"a silent node", counted("n1", 950, 15), valkeyReply{node: second, err: errors.New("silent")}, "2 1 [{set 2}] [n2]"},
 		{"its return is no burst", counted("n1", 950, 15), counted("n2", 9000, 0), "0 2 [] []"},
 		{"a reset", counted("n1", 10, 0), counted("n2", 9000, 20), "6 2 [{set 4} {get 2}] []"},
-		{"an older release", counted("n1", 10, 0), valkeyReply{node: second, value: &wire.ValkeyActivity{}}, "0 1 [] [n2]"},
+		{"an older release", counted("n1", 10, 0), valkeyReply{node: second, value: &advice.Activity{}}, "0 1 [] [n2]"},
 		{"no port", counted("n1", 10, 0), valkeyReply{node: second}, "0 1 [] []"},
 	} {
 		now = now.Add(sampleInterval)

@@ -7,12 +7,12 @@ import (
 	"net/url"
 	"strconv"
 
+	"tercet.dev/tercet/compat/advice"
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
-	"tercet.dev/tercet/server/wire"
 )
 
 const (
@@ -41,10 +41,10 @@ func (c *Console) answerValkey(question []byte) ([]byte, error) {
 
 // valkeyNode is one node's Valkey port. Activity is nil if it has none, or if Error is set.
 type valkeyNode struct {
-	ID       string               `json:"id"`
-	Address  string               `json:"address"`
-	Activity *wire.ValkeyActivity `json:"activity"`
-	Error    string               `json:"error,omitempty"`
+	ID       string           `json:"id"`
+	Address  string           `json:"address"`
+	Activity *advice.Activity `json:"activity"`
+	Error    string           `json:"error,omitempty"`
 }
 
 // valkeyAddress returns where clients reach a node's Valkey port. As in the replies to SENTINEL, a node that listens on all interfaces
@@ -83,7 +83,7 @@ func (c *Console) serveValkey(call *server.Call) (any, error) {
 			out.Databases = append(out.Databases, database{db, d.Keys})
 		}
 	}
-	for _, r := range askMembers[*wire.ValkeyActivity](c, subjectValkey, nil) {
+	for _, r := range askMembers[*advice.Activity](c, subjectValkey, nil) {
 		n := valkeyNode{ID: r.node.ID, Address: valkeyAddress(r.node, call.Request().Host), Activity: r.value}
 		if r.err != nil {
 			n.Error = errs.From(r.err).Text()

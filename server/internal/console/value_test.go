@@ -11,12 +11,12 @@ import (
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 func TestKeyValues(t *testing.T) {
 	t.Parallel()
-	node := servertest.Nodes(t, 1)[0]
+	node := nodetest.Start(t, 1)[0]
 	s := newSite(t, node)
 	run := func(command string) {
 		t.Helper()

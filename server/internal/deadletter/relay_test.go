@@ -18,8 +18,8 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server/push"
-	"tercet.dev/tercet/server/servertest"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -44,7 +44,7 @@ type rig struct {
 }
 
 func newRig(t *testing.T) *rig {
-	r := &rig{Node: servertest.Nodes(t, 1)[0], t: t, reason: `no "<stock>"`}
+	r := &rig{Node: nodetest.Start(t, 1)[0], t: t, reason: `no "<stock>"`}
 	var err error
 	if r.pusher, err = push.New(push.Options{Backend: r.Node, Allow: []netip.Prefix{netip.MustParsePrefix("127.0.0.1/32")}}); err != nil {
 		t.Fatal(err)

@@ -18,9 +18,9 @@ import (
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/auth"
-	"tercet.dev/tercet/server/servertest"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -32,7 +32,7 @@ type rig struct {
 	db   uint8
 }
 
-func newRig(tb testing.TB) *rig { return rigOn(tb, servertest.Nodes(tb, 1)[0]) }
+func newRig(tb testing.TB) *rig { return rigOn(tb, nodetest.Start(tb, 1)[0]) }
 
 func rigOn(tb testing.TB, node *raft.Node) *rig {
 	r := &rig{Monitor: New(Options{Node: node}), tb: tb, node: node}
@@ -417,7 +417,7 @@ func TestSlowCensusDelaysNoRequestThatHasARecentOne(t *testing.T) {
 
 func TestNodeWithoutQuorumSaysThatItIsStale(t *testing.T) {
 	testenv.Integration(t)
-	nodes := servertest.Nodes(t, 3)
+	nodes := nodetest.Start(t, 3)
 	r := rigOn(t, nodes[0])
 	r.script(sidekiqQueue)
 	get := r.serve()

@@ -15,14 +15,14 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"go.uber.org/goleak"
 
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server"
-	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/backup"
-	"tercet.dev/tercet/server/servertest"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -71,7 +71,7 @@ type rig struct {
 // newRig returns a rig of one node at the start of the test day. Its scheduler is not running.
 func newRig(t testing.TB) *rig {
 	t.Helper()
-	r := rigOf(t, servertest.Nodes(t, 1)[0])
+	r := rigOf(t, nodetest.Start(t, 1)[0])
 	r.jump(day + "00:30:00Z")
 	return r
 }

@@ -18,16 +18,16 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server"
-	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/backup"
 	"tercet.dev/tercet/server/push"
-	"tercet.dev/tercet/server/servertest"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -254,7 +254,7 @@ func TestFullTopic(t *testing.T) {
 func TestLeaderChanges(t *testing.T) {
 	t.Parallel()
 	var rigs []*rig
-	for _, node := range servertest.Nodes(t, 3) {
+	for _, node := range nodetest.Start(t, 3) {
 		rigs = append(rigs, rigOf(t, node))
 	}
 	leader := func() (i int) {
@@ -410,7 +410,7 @@ func TestTenThousandSchedules(t *testing.T) {
 // BenchmarkTenThousandTicks measures the time in which three nodes publish 10,000 ticks that are due at once, beside a busy publisher.
 func BenchmarkTenThousandTicks(b *testing.B) {
 	var r *rig
-	for _, node := range servertest.Nodes(b, 3) {
+	for _, node := range nodetest.Start(b, 3) {
 		each := rigOf(b, node)
 		each.run()
 		if _, ok := node.Leading(); ok || r == nil {

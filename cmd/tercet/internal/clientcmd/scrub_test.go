@@ -9,14 +9,14 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/clitest"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server"
-	"tercet.dev/tercet/server/servertest"
 	"tercet.dev/tercet/server/wire"
 )
 
 // The nodes do not repair, so damage stays.
 func TestClusterScrub(t *testing.T) {
-	srv, err := server.New(server.Options{Backend: servertest.Nodes(t, 3)[0]})
+	srv, err := server.New(server.Options{Backend: nodetest.Start(t, 3)[0]})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,14 +8,14 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/compat"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/server/aclusers"
 )
 
 func TestUserCommands(t *testing.T) {
-	node := servertest.Nodes(t, 1)[0]
-	srv, err := server.New(server.Options{Backend: node, Extensions: []server.Extension{compat.UsersExtension(node, "")}})
+	node := nodetest.Start(t, 1)[0]
+	srv, err := server.New(server.Options{Backend: node, Extensions: []server.Extension{aclusers.Extension(node, "")}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -19,6 +19,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/process"
 	"tercet.dev/tercet/cmd/tercet/internal/upstream"
+	"tercet.dev/tercet/compat/contact"
 	"tercet.dev/tercet/compat/gateway"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/daemon"
@@ -39,7 +40,7 @@ type gatewayOptions struct {
 	park, insecure    bool
 	log               process.LogOptions
 	security          daemon.SecurityConfig
-	contact           server.ContactOptions
+	contact           contact.Options
 }
 
 // defaultUpstream is where the contact-form template looks, and the port every server listens on.

@@ -17,10 +17,10 @@ import (
 	"github.com/spf13/pflag"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/compat/contact"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/raft/repairlog"
-	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/daemon"
 	"tercet.dev/tercet/server/logging"
 	"tercet.dev/tercet/wal"
@@ -137,7 +137,7 @@ func RegisterSecurity(f *pflag.FlagSet, o *daemon.SecurityConfig) {
 }
 
 // RegisterContact registers the flags of the contact-form template's routes, on nodes and gateways alike.
-func RegisterContact(f *pflag.FlagSet, o *server.ContactOptions) {
+func RegisterContact(f *pflag.FlagSet, o *contact.Options) {
 	f.StringVar(&o.Stream, "contact-stream", "contact-messages", "`stream` behind /api/messages/…, the contact-form template's routes")
 	f.StringVar(&o.Group, "contact-group", "contact-processors", "consumer `group` of that stream")
 	f.StringSliceVar(&o.Fields, "contact-fields", []string{"name", "email", "message"}, "`fields` of the form, all of which are required")

@@ -19,7 +19,7 @@ import (
 	"tercet.dev/tercet/internal/sys/freeport"
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 // server is a server under test, with a client of one database.
@@ -47,7 +47,7 @@ func dial(t *testing.T, target gateway.Target) *server {
 var until = testenv.Eventually
 
 func startTercet(t *testing.T) *server {
-	port, err := compat.New(compat.Options{Backend: servertest.Nodes(t, 1)[0], Logger: hclog.NewNullLogger(), Limits: compat.Limits{RequestTimeout: time.Minute}})
+	port, err := compat.New(compat.Options{Backend: nodetest.Start(t, 1)[0], Logger: hclog.NewNullLogger(), Limits: compat.Limits{RequestTimeout: time.Minute}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,7 +12,6 @@ import (
 
 	"tercet.dev/tercet/compat/advice"
 	"tercet.dev/tercet/compat/internal/commands/command"
-	"tercet.dev/tercet/server/wire"
 )
 
 const (
@@ -93,9 +92,9 @@ func (l *List) Reset() {
 }
 
 // Recent returns the list in the order of the names.
-func (l *List) Recent() (list []wire.ValkeyRefusal) {
+func (l *List) Recent() (list []advice.Refusal) {
 	l.each(func(name string, calls uint64) {
-		list = append(list, wire.ValkeyRefusal{Command: advice.Title(name), Calls: calls, Remedy: advice.Remedy(name)})
+		list = append(list, advice.Refusal{Command: advice.Title(name), Calls: calls, Remedy: advice.Remedy(name)})
 	})
 	return list
 }

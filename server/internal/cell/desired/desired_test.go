@@ -12,8 +12,8 @@ import (
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server/internal/cell/desired"
-	"tercet.dev/tercet/server/servertest"
 )
 
 func randomCommand(rng *rand.Rand, topic string) proto.Command {
@@ -42,7 +42,7 @@ func randomCommand(rng *rand.Rand, topic string) proto.Command {
 // TestLateCellEndsLikeASingleCluster gives random commands to one topic directly, and to another through
 // a desired state that it follows only now and then.
 func TestLateCellEndsLikeASingleCluster(t *testing.T) {
-	node := servertest.Nodes(t, 1)[0]
+	node := nodetest.Start(t, 1)[0]
 	propose := func(command []byte) errs.Code {
 		reply, err := node.Propose(t.Context(), raft.Proposal{Command: command})
 		if err != nil {

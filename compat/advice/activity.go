@@ -1,22 +1,22 @@
-package wire
+package advice
 
-// ValkeyActivity describes the clients of one node's Valkey port.
-type ValkeyActivity struct {
+// Activity describes the clients of one node's Valkey port.
+type Activity struct {
 	// Connections counts all open connections; Clients may list fewer.
-	Connections int            `json:"connections"`
-	Clients     []ValkeyClient `json:"clients"`
+	Connections int      `json:"connections"`
+	Clients     []Client `json:"clients"`
 	// Calls counts, by name, the commands that have run since the node's start or the last CONFIG RESETSTAT.
 	Calls map[string]uint64 `json:"calls"`
 	// Unsupported counts, by name, the commands that clients sent and Tercet does not implement.
 	Unsupported map[string]uint64 `json:"unsupported"`
 	// Refused lists the commands that were refused as unsupported or disabled within the last day, without the probes of client libraries.
-	Refused []ValkeyRefusal `json:"refused"`
+	Refused []Refusal `json:"refused"`
 	// Requires is what a client needs in order to connect. Releases up to 0.10.0 leave it out.
-	Requires ValkeyRequirements `json:"requires"`
+	Requires Requirements `json:"requires"`
 }
 
-// ValkeyRequirements is what a Valkey port demands of its clients.
-type ValkeyRequirements struct {
+// Requirements is what a Valkey port demands of its clients.
+type Requirements struct {
 	TLS               bool `json:"tls"`
 	ClientCertificate bool `json:"clientCertificate"`
 	// Password is set unless the user default is open to all, and User if that user is disabled.
@@ -24,15 +24,15 @@ type ValkeyRequirements struct {
 	User     bool `json:"user"`
 }
 
-// ValkeyRefusal is a refused command, and what an operator can do about it.
-type ValkeyRefusal struct {
+// Refusal is a refused command, and what an operator can do about it.
+type Refusal struct {
 	Command string `json:"command"`
 	Calls   uint64 `json:"calls"`
 	Remedy  string `json:"remedy"`
 }
 
-// ValkeyClient is one connection to the Valkey port.
-type ValkeyClient struct {
+// Client is one connection to the Valkey port.
+type Client struct {
 	ID             uint64 `json:"id"`
 	Address        string `json:"address"`
 	Name           string `json:"name"`

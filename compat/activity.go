@@ -5,17 +5,17 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"tercet.dev/tercet/server/wire"
+	"tercet.dev/tercet/compat/advice"
 )
 
 // Activity describes the first maxClients connections of this node's Valkey port, and the commands that clients have
 // sent since the node started.
-func (s *Server) Activity(maxClients int) (wire.ValkeyActivity, error) {
+func (s *Server) Activity(maxClients int) (advice.Activity, error) {
 	conns := s.clients.list()
-	a := wire.ValkeyActivity{Connections: len(conns), Unsupported: map[string]uint64{}, Refused: s.refusals.Recent()}
+	a := advice.Activity{Connections: len(conns), Unsupported: map[string]uint64{}, Refused: s.refusals.Recent()}
 	a.Calls = s.stats.Calls()
 	user, secure := s.users.Default(), s.opts.TLS != nil
-	a.Requires = wire.ValkeyRequirements{TLS: secure, ClientCertificate: secure && s.opts.ClientCertificates,
+	a.Requires = advice.Requirements{TLS: secure, ClientCertificate: secure && s.opts.ClientCertificates,
 		Password: !isOpen(user), User: !user.Enabled}
 	now := time.Now()
 	for _, c := range conns[:min(len(conns), maxClients)] {
@@ -34,7 +34,7 @@ func (s *Server) Activity(maxClients int) (wire.ValkeyActivity, error) {
 	return a, err
 }
 
-func (c *conn) activity(now time.Time) wire.ValkeyClient {
+func (c *conn) activity(now time.Time) advice.Client {
 	c.mu.Lock()
 	blocked := c.blocked != nil
 	c.mu.Unlock()
@@ -43,7 +43,7 @@ func (c *conn) activity(now time.Time) wire.ValkeyClient {
 	idle := min(now.Sub(time.Unix(0, d.lastAt.Load())), age)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	out := wire.ValkeyClient{
+	out := advice.Client{
 		ID: c.id, Address: c.nc.RemoteAddr().String(), Name: d.name, User: d.user, Library: d.libName, LibraryVersion: d.libVer,
 		Protocol: d.proto, DB: int(d.db), Blocked: blocked, AgeSeconds: int64(age.Seconds()), IdleSeconds: int64(idle.Seconds()),
 	}

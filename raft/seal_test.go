@@ -1,4 +1,4 @@
-package seal_test
+package raft_test
 
 import (
 	"slices"
@@ -10,7 +10,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 func wrap(op seal.Op, inner proto.Command) []byte {
@@ -19,7 +19,7 @@ func wrap(op seal.Op, inner proto.Command) []byte {
 
 // TestThroughEveryNode checks that followers forward seal commands and queries, and that the leader treats a wrapped command as its inner one.
 func TestThroughEveryNode(t *testing.T) {
-	nodes := servertest.Nodes(t, 3)
+	nodes := nodetest.Start(t, 3)
 	for _, node := range nodes {
 		propose := func(cmd []byte) raft.Reply {
 			t.Helper()

@@ -1,4 +1,5 @@
-package servertest
+// Package nodetest runs clusters inside the tests of the floors above raft.
+package nodetest
 
 import (
 	"context"
@@ -18,9 +19,9 @@ import (
 // startTimeout limits how long nodes may take to start. It only guards against hangs.
 const startTimeout = 3 * time.Minute
 
-// Nodes runs a cluster of size nodes in this process until the test ends, and returns them once all are ready and in
+// Start runs a cluster of size nodes in this process until the test ends, and returns them once all are ready and in
 // sync.
-func Nodes(t testing.TB, size int) []*raft.Node {
+func Start(t testing.TB, size int) []*raft.Node {
 	t.Helper()
 	var peers []raft.Peer
 	listeners := make([]net.Listener, size)
