@@ -43,11 +43,6 @@ linters:
         pack:
           files: ["**/engine/internal/storage/pack/**", "!$test"]
           allow: [$gostd, github.com/cespare/xxhash/v2, github.com/cockroachdb/pebble/v2/vfs, github.com/hashicorp/go-hclog, golang.org/x/sys/unix, tercet.dev/tercet/internal/codec]
-        # Types between layers know neither side.
-        contract:
-          files: ["${config-path}/internal/contract/**", "!$test"]
-          allow: [$gostd, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/contract, tercet.dev/tercet/internal/errs, tercet.dev/tercet/engine/feature,
-            tercet.dev/tercet/engine/kv$, tercet.dev/tercet/internal/limits, tercet.dev/tercet/raft/access/need]
         server-admin:
           files: ["**/server/internal/admin/**"]
           deny:
@@ -91,16 +86,16 @@ linters:
         raft-leaves:
           files: ["**/raft/internal/clock/**", "**/raft/internal/insync/**", "**/raft/internal/tasks/**", "**/raft/internal/catchup/**",
             "**/raft/internal/recent/**", "!$test"]
-          allow: [$gostd, tercet.dev/tercet/engine, tercet.dev/tercet/engine/proto/date, tercet.dev/tercet/engine/progress,
-            tercet.dev/tercet/raft/internal/recent]
+          allow: [$gostd, tercet.dev/tercet/engine, tercet.dev/tercet/raft/internal/recent]
         raft-datadir:
           files: ["**/raft/internal/datadir/**", "**/raft/internal/directory/**", "**/raft/internal/divergence/**", "!$test"]
           allow: [$gostd, tercet.dev/tercet/engine, tercet.dev/tercet/internal/codec, tercet.dev/tercet/raft/internal/divergence, tercet.dev/tercet/internal/input/shell,
-            tercet.dev/tercet/engine/progress, tercet.dev/tercet/raft/internal/catchup, tercet.dev/tercet/raft/internal/insync,
+            tercet.dev/tercet/raft/internal/catchup, tercet.dev/tercet/raft/internal/insync,
             tercet.dev/tercet/raft/memberfile, tercet.dev/tercet/raft/repairlog, tercet.dev/tercet/wal/smallfile, tercet.dev/tercet/raft/internal/datadir, tercet.dev/tercet/wal/disk, tercet.dev/tercet/internal/sys/headroom]
         raft-proposal:
           files: ["**/raft/internal/proposal/**", "!$test"]
-          allow: [$gostd, tercet.dev/tercet/engine, tercet.dev/tercet/internal, tercet.dev/tercet/raft/internal/clock, tercet.dev/tercet/raft/internal/proposal, tercet.dev/tercet/raft/internal/tasks, tercet.dev/tercet/raft/internal/peer]
+          allow: [$gostd, tercet.dev/tercet/engine, tercet.dev/tercet/internal, tercet.dev/tercet/raft/internal/clock, tercet.dev/tercet/raft/internal/proposal, tercet.dev/tercet/raft/internal/tasks, tercet.dev/tercet/raft/internal/peer,
+            tercet.dev/tercet/raft/settle]
         raft-replica:
           files: ["**/raft/internal/replica/**"]
           deny:
@@ -131,8 +126,8 @@ linters:
         clientcmd:
           files: ["**/cmd/tercet/internal/clientcmd/**", "!$test"]
           deny:
-            - {pkg: tercet.dev/tercet/engine, desc: these commands reach a cluster over HTTP}
-            - {pkg: tercet.dev/tercet/raft, desc: these commands reach a cluster over HTTP}
+            - {pkg: tercet.dev/tercet/engine$, desc: these commands reach a cluster over HTTP}
+            - {pkg: tercet.dev/tercet/raft$, desc: these commands reach a cluster over HTTP}
             - {pkg: tercet.dev/tercet/wal, desc: these commands reach a cluster over HTTP}
             - {pkg: tercet.dev/tercet/server/daemon, desc: these commands reach a cluster over HTTP}
             - {pkg: tercet.dev/tercet/cmd/tercet/internal/benchcmd, desc: groups of commands do not know each other}
@@ -190,9 +185,6 @@ linters:
       # A test whose setup fails shows it in what it asserts.
       - path: _test\.go$
         linters: [errcheck]
-      # The aliases are documented where they are defined.
-      - path: ^engine/aliases\.go$
-        linters: [revive]
       # Helpers that hand the answer to their caller, who reads and closes it.
       - path: (_test\.go$|^server/servertest/|^test/)
         linters: [bodyclose]

@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/nodetest"
 )
 
@@ -15,7 +16,6 @@ import (
 func TestUnreadableRules(t *testing.T) {
 	node := nodetest.Start(t, 1)[0]
 	_, addr := start(t, Options{Backend: node})
-	ask := serveUsers(t, node, "")
 	c := dial(t, addr)
 	for _, blank := range []string{"\u3000", "\u00a0", "\u0085", "\v", "\f", " ", "\x00"} {
 		rule := "~a" + blank + "*"
@@ -26,8 +26,8 @@ func TestUnreadableRules(t *testing.T) {
 			t.Errorf("the name a%qb: %s", blank, got)
 		}
 	}
-	if status, text := ask("PUT", "/v1/acl/users/default", `{"rules":["on","~a\u3000*"]}`); status != 400 {
-		t.Errorf("PUT: %d %s", status, text)
+	if _, err := (StoredUsers{node}).Set(t.Context(), "default", []string{"on", "~a\u3000*"}); errs.CodeOf(err) != errs.InvalidBody {
+		t.Errorf("a rule with a space, without a connection: %v", err)
 	}
 	c.want("ACL WHOAMI", "$7|default")
 

@@ -55,7 +55,7 @@ func TestConsumerIsDeletedInTheSameStepsOnEveryReplica(t *testing.T) {
 
 func TestTrimDropsReferencesAmongDeletedEntriesUnread(t *testing.T) {
 	// Only the first four chunks keep their references to entries that were deleted before.
-	for refs, left := range map[proto.RefPolicy]int{DelRef: 0, KeepRef: 16} {
+	for refs, left := range map[proto.RefPolicy]int{proto.DelRef: 0, proto.KeepRef: 16} {
 		l, ofB := openPending(t, feature.Level8, smallChunks)
 		l.do(&proto.StreamDelete{Key: "t", IDs: ofB, Refs: refs})
 		want(t, "trimmed", l.step(&proto.StreamTrim{Key: "t", Trim: proto.Trim{By: proto.TrimMaxLen, Refs: proto.DelRef}}).Count, 3000)

@@ -72,18 +72,18 @@ func BenchmarkHandlerSend1K(b *testing.B) {
 	benchHandler(b, "/api/v3/topic/orders", "application/json", "", bytes.Repeat([]byte("x"), 1024), 1)
 }
 
-func benchMessages(n, size int) []client.Message {
-	messages := make([]client.Message, n)
+func benchMessages(n, size int) []api.Message {
+	messages := make([]api.Message, n)
 	for i := range messages {
 		body := make([]byte, size)
 		rand.Read(body)
-		messages[i] = client.Message{Body: body, ContentType: "application/json"}
+		messages[i] = api.Message{Body: body, ContentType: "application/json"}
 	}
 	return messages
 }
 
 func BenchmarkHandlerBatchFrames100x1K(b *testing.B) {
-	body, _ := client.EncodeBatch(nil, benchMessages(100, 1024))
+	body, _ := api.EncodeBatch(nil, benchMessages(100, 1024))
 	benchHandler(b, "/api/v3/topic/orders/batch", wire.MediaBatch, wire.MediaBatch, body, 100)
 }
 

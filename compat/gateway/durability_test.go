@@ -31,7 +31,7 @@ func TestDurabilityIsTold(t *testing.T) {
 		t.Errorf("a gateway that gives less than is required: %v", err)
 	}
 	plain := open(t, Options{Target: target, Worth: Worth{Timeout: time.Minute}})
-	contact := []string{"POST", "/api/messages/produce", `{"name": "John Doe", "email": "john@example.com", "message": "Hello!"}`}
+	form := []string{"POST", "/api/messages/produce", `{"name": "John Doe", "email": "john@example.com", "message": "Hello!"}`}
 	tell := func(a *api, want string, request []string, headers ...string) {
 		t.Helper()
 		got := a.call(request[0], request[1], request[2], headers...)
@@ -43,7 +43,7 @@ func TestDurabilityIsTold(t *testing.T) {
 	batch := []string{"POST", "/api/v3/topic/t/batch", "--b\r\n\r\nx\r\n--b\r\n\r\ny\r\n--b--\r\n"}
 	multipart := []string{"Content-Type", "multipart/mixed; boundary=b"}
 	tell(plain, "memory", send)
-	tell(plain, "memory", contact)
+	tell(plain, "memory", form)
 	tell(plain, "memory", send, "Tercet-Durability", "all")
 
 	// What "all" are is found out anew: this gateway has started without any.
@@ -59,7 +59,7 @@ func TestDurabilityIsTold(t *testing.T) {
 	waiting := open(t, Options{Target: target, Worth: Worth{Replicas: 1, Timeout: 30 * time.Second}, Require: Level{rankReplicas, 1}})
 	tell(waiting, "replicas=1", send)
 	tell(waiting, "replicas=1", batch, multipart...)
-	tell(waiting, "replicas=1", contact)
+	tell(waiting, "replicas=1", form)
 	if got := waiting.call("GET", "/v1/cluster", "").body; !strings.Contains(got, `"durability":"replicas=1"`) {
 		t.Errorf("GET /v1/cluster: %s", got)
 	}
@@ -77,7 +77,7 @@ func TestDurabilityIsTold(t *testing.T) {
 	})
 	tell(plain, "memory", send, "Tercet-Durability", "all")
 	for request, want := range []string{"only 0 of 1 replicas confirmed it", "0 of the 1 replicas that have to confirm a message: nothing was stored"} {
-		request := [][]string{contact, send}[request]
+		request := [][]string{form, send}[request]
 		if got := hasty.call(request[0], request[1], request[2]); got.status/100 == 2 || !strings.Contains(got.body, want) {
 			t.Errorf("%s without the replica: %d %s", request[1], got.status, got.body)
 		}

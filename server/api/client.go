@@ -1,4 +1,4 @@
-// Package client speaks the HTTP protocol of Tercet: the queue protocol and /v1. The command line and the tests use
+// Package api speaks the HTTP protocol of Tercet: the queue protocol and /v1. The command line and the tests use
 // it.
 //
 // A Client knows several servers of one cluster and uses one until it does not answer. What a server refused
@@ -7,7 +7,7 @@
 //
 // A receive may wait for a message, and a large message for its bytes, so a request is limited only in its time without
 // progress. An operator's command has no such limit, and ends if its server is silent. Package failover watches both.
-package client
+package api
 
 import (
 	"cmp"

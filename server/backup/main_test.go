@@ -17,7 +17,7 @@ import (
 )
 
 // serve puts an HTTP server in front of a node and returns a client of it.
-func serve(t testing.TB, n *raft.Node) *client.Client {
+func serve(t testing.TB, n *raft.Node) *api.Client {
 	t.Helper()
 	s, err := server.New(server.Options{Backend: n, Extensions: []server.Extension{backup.Extension(n)}, Limits: server.Limits{RequestTimeout: time.Minute}})
 	if err != nil {
@@ -28,7 +28,7 @@ func serve(t testing.TB, n *raft.Node) *client.Client {
 		t.Fatal(err)
 	}
 	go s.Serve(l)
-	c, err := client.New(client.Options{Servers: []string{l.Addr().String()}, Patience: time.Minute})
+	c, err := api.New(api.Options{Servers: []string{l.Addr().String()}, Patience: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,7 +41,7 @@ func serve(t testing.TB, n *raft.Node) *client.Client {
 
 func noProgress(int64, int64) {}
 
-func source(c *client.Client) backup.Source {
+func source(c *api.Client) backup.Source {
 	return func(ctx context.Context, request []byte, recipientsHash string) (io.ReadCloser, error) {
 		return c.Backup(ctx, request, recipientsHash, 0)
 	}
@@ -51,13 +51,13 @@ func options(to *backup.Recipients) backup.CreateOptions {
 	return backup.CreateOptions{EncryptTo: to, Transfer: noProgress, ReadBack: noProgress}
 }
 
-func create(t testing.TB, s backup.Store, c *client.Client) (*backup.Manifest, int64) {
+func create(t testing.TB, s backup.Store, c *api.Client) (*backup.Manifest, int64) {
 	t.Helper()
 	created := createWith(t, s, c, options(nil))
 	return created.Manifest, created.CopiedBytes
 }
 
-func createWith(t testing.TB, s backup.Store, c *client.Client, o backup.CreateOptions) backup.Result {
+func createWith(t testing.TB, s backup.Store, c *api.Client, o backup.CreateOptions) backup.Result {
 	t.Helper()
 	created, err := backup.Create(t.Context(), s, source(c), o)
 	if err != nil {
@@ -67,7 +67,7 @@ func createWith(t testing.TB, s backup.Store, c *client.Client, o backup.CreateO
 }
 
 // restore restores a backup, starts the node, and returns a client of it.
-func restore(t testing.TB, s backup.Store, m *backup.Manifest) *client.Client {
+func restore(t testing.TB, s backup.Store, m *backup.Manifest) *api.Client {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "data")
 	id, err := backup.Restore(t.Context(), s, m, dir, "restored", noProgress)
@@ -103,13 +103,13 @@ func body(i, size int) []byte {
 	return b
 }
 
-func send(ctx context.Context, c *client.Client, i, size int) error {
-	_, _, err := c.Send(ctx, "t", client.Message{Body: body(i, size), Key: fmt.Sprint(i)}, client.Default)
+func send(ctx context.Context, c *api.Client, i, size int) error {
+	_, _, err := c.Send(ctx, "t", api.Message{Body: body(i, size), Key: fmt.Sprint(i)}, api.Default)
 	return err
 }
 
 // fill publishes messages 0 to count-1.
-func fill(t testing.TB, c *client.Client, count, size int) {
+func fill(t testing.TB, c *api.Client, count, size int) {
 	t.Helper()
 	for i := range count {
 		if err := send(t.Context(), c, i, size); err != nil {
@@ -119,11 +119,11 @@ func fill(t testing.TB, c *client.Client, count, size int) {
 }
 
 // drain receives everything for a new group and returns how often each body arrived.
-func drain(t testing.TB, c *client.Client, group string) map[string]int {
+func drain(t testing.TB, c *api.Client, group string) map[string]int {
 	t.Helper()
 	seen := make(map[string]int)
 	for {
-		batch, err := c.Receive(t.Context(), "t", group, client.ReceiveOptions{Max: 100, Visibility: time.Hour})
+		batch, err := c.Receive(t.Context(), "t", group, api.ReceiveOptions{Max: 100, Visibility: time.Hour})
 		if err != nil {
 			t.Fatal(err)
 		}

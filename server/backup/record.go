@@ -29,12 +29,12 @@ const leaderTimeout = time.Second
 type record struct{ node *raft.Node }
 
 // last returns the record, or nil. A restored cluster ignores the record of the original.
-func (r record) last(query documents.Query) (*client.BackupRecord, error) {
+func (r record) last(query documents.Query) (*api.BackupRecord, error) {
 	answer, err := query(proto.Query{Kind: proto.QueryDocuments, Table: recordTable, Key: recordKey, Max: 1})
 	if err != nil || len(answer.Documents) == 0 {
 		return nil, err
 	}
-	last := new(client.BackupRecord)
+	last := new(api.BackupRecord)
 	if err := json.Unmarshal(answer.Documents[0].Value, last); err != nil || last.ClusterID != r.node.Status().ClusterID {
 		return nil, err
 	}
@@ -43,7 +43,7 @@ func (r record) last(query documents.Query) (*client.BackupRecord, error) {
 
 // current reads the record through the leader, because a follower in an idle cluster learns of a commit late.
 // During an outage it returns this node's copy.
-func (r record) current(ctx context.Context) (*client.BackupRecord, error) {
+func (r record) current(ctx context.Context) (*api.BackupRecord, error) {
 	if r.node.Status().Leader != "" {
 		ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 		defer cancel()
@@ -57,12 +57,12 @@ func (r record) current(ctx context.Context) (*client.BackupRecord, error) {
 func (r record) get(c *server.Call) (int, any, error) {
 	last, err := r.current(c.Context())
 	return http.StatusOK, struct {
-		Last *client.BackupRecord `json:"last,omitempty"`
+		Last *api.BackupRecord `json:"last,omitempty"`
 	}{last}, err
 }
 
 func (r record) put(c *server.Call) (int, any, error) {
-	var in client.BackupRecord
+	var in api.BackupRecord
 	if err := c.Decode(&in); err != nil {
 		return 0, nil, err
 	}

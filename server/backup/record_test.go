@@ -10,11 +10,11 @@ import (
 
 	dto "github.com/prometheus/client_model/go"
 
-	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/raft/nodetest"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/backup"
 )
 
@@ -32,7 +32,7 @@ func TestRecord(t *testing.T) {
 	c := serve(t, n)
 	m, _ := create(t, s, c)
 	expectMetric(n, 0)
-	record := client.BackupRecord{ID: m.ID(), Created: m.Created, ClusterID: m.Cluster}
+	record := api.BackupRecord{ID: m.ID(), Created: m.Created, ClusterID: m.Cluster}
 	if err := c.RecordBackup(t.Context(), record); err != nil {
 		t.Fatal(err)
 	}
@@ -55,19 +55,19 @@ func TestRecord(t *testing.T) {
 func TestEveryNodeReturnsTheNewRecord(t *testing.T) {
 	t.Parallel()
 	nodes := nodetest.Start(t, 3)
-	var clients []*client.Client
+	var clients []*api.Client
 	for _, n := range nodes {
 		clients = append(clients, serve(t, n))
 	}
 	expectLast := func(node int, want string) {
 		t.Helper()
-		var got struct{ Last client.BackupRecord }
+		var got struct{ Last api.BackupRecord }
 		body, err := clients[node].ReadAt(t.Context(), clients[node].Server(), "/v1/backup/last")
 		if err != nil || json.Unmarshal(body, &got) != nil || got.Last.ID != want {
 			t.Fatalf("n%d returned %s, want %s: %v", node+1, body, want, err)
 		}
 	}
-	record := client.BackupRecord{Created: time.Now(), ClusterID: nodes[0].Status().ClusterID}
+	record := api.BackupRecord{Created: time.Now(), ClusterID: nodes[0].Status().ClusterID}
 	for i, c := range clients {
 		record.ID = fmt.Sprint("backup-", i)
 		if err := c.RecordBackup(t.Context(), record); err != nil {

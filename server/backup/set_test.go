@@ -17,7 +17,7 @@ import (
 func TestSets(t *testing.T) {
 	t.Parallel()
 	ctx, s := t.Context(), backup.Dir(t.TempDir())
-	cells := map[int]*client.Client{0: serve(t, start(t, t.TempDir(), "n1")), 2: serve(t, start(t, t.TempDir(), "n1"))}
+	cells := map[int]*api.Client{0: serve(t, start(t, t.TempDir(), "n1")), 2: serve(t, start(t, t.TempDir(), "n1"))}
 	identity, err := age.GenerateX25519Identity()
 	if err != nil {
 		t.Fatal(err)

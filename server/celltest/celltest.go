@@ -28,7 +28,7 @@ const patience = time.Minute
 // Cell is a cluster of one node.
 type Cell struct {
 	// Client makes one attempt at each request.
-	*client.Client
+	*api.Client
 	// URL is the node's HTTP address.
 	URL    string
 	Config daemon.Config
@@ -68,8 +68,8 @@ func address(t testing.TB) string {
 func (c *Cell) Raft() *raft.Node { return c.node.Raft }
 
 // With returns a client that sends a token.
-func (c *Cell) With(token string) *client.Client {
-	api, err := client.New(client.Options{Servers: []string{c.URL}, Token: token, Patience: -1})
+func (c *Cell) With(token string) *api.Client {
+	api, err := api.New(api.Options{Servers: []string{c.URL}, Token: token, Patience: -1})
 	if err != nil {
 		c.t.Error(err)
 	}
@@ -140,7 +140,7 @@ func Join(t testing.TB, cells []*Cell) {
 			t.Fatal(err)
 		}
 	}
-	if _, err := cells[0].SetBalancer(t.Context(), client.Settings{"enabled": false}); err != nil {
+	if _, err := cells[0].SetBalancer(t.Context(), api.Settings{"enabled": false}); err != nil {
 		t.Fatal(err)
 	}
 	AwaitUp(t, cells, len(cells))

@@ -21,7 +21,7 @@ import (
 
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
-	api "tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire/cellhttp"
 	"tercet.dev/tercet/server/wire/preview"
 )

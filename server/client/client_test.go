@@ -19,7 +19,7 @@ import (
 	"go.uber.org/goleak"
 
 	"tercet.dev/tercet/internal/sys/freeport"
-	api "tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/client"
 	"tercet.dev/tercet/server/node"
 	"tercet.dev/tercet/server/wire"

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/limits"
-	api "tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/api/worker"
 	"tercet.dev/tercet/server/wire"
 )

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
-	api "tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/api"
 )
 
 // Cancel removes a delayed message. It returns false if the message is already due, or gone. The token needs both

@@ -9,7 +9,7 @@ import (
 	"os"
 	"strings"
 
-	api "tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/api"
 )
 
 // ConfigFromEnv returns the Config for the variables that the JavaScript and Python clients read:

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
-	api "tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/api/worker"
 )
 

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	api "tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/client"
 	"tercet.dev/tercet/server/node"
 )

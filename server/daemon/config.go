@@ -15,13 +15,13 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/compat"
 	"tercet.dev/tercet/compat/contact"
 	"tercet.dev/tercet/internal/input/problems"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/certs"
 	"tercet.dev/tercet/server/nodecert"
 	"tercet.dev/tercet/server/push"
@@ -169,7 +169,7 @@ func (o *Config) Raft() (raft.Config, error) {
 			}
 		}
 	}
-	cfg.HTTPAddr = client.NodeAddress(wire.CellNode{HTTP: cfg.HTTPAddr, Peer: cfg.PeerAddr})
+	cfg.HTTPAddr = api.NodeAddress(wire.CellNode{HTTP: cfg.HTTPAddr, Peer: cfg.PeerAddr})
 	if len(o.Join) > 0 || !own && (raft.Belongs(o.Data) || o.unreadableData() != nil) {
 		cfg.Peers = nil
 	}

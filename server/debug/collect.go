@@ -41,7 +41,7 @@ var unsafeInName = regexp.MustCompile(`[^\w-]+`)
 
 // Collect runs doctor's checks, and then profiles all nodes during the same seconds. It fails only if the credential is refused or
 // nothing could be collected.
-func Collect(ctx context.Context, c *client.Client, seconds int) (*Report, error) {
+func Collect(ctx context.Context, c *api.Client, seconds int) (*Report, error) {
 	r := &Report{files: map[string][]byte{}}
 	var wg sync.WaitGroup
 	for name, base := range r.diagnose(ctx, c) {
@@ -69,7 +69,7 @@ func Collect(ctx context.Context, c *client.Client, seconds int) (*Report, error
 }
 
 // diagnose adds doctor's findings, and returns each node's URL by name. If no node reports the members, the client's servers stand in.
-func (r *Report) diagnose(ctx context.Context, c *client.Client) map[string]string {
+func (r *Report) diagnose(ctx context.Context, c *api.Client) map[string]string {
 	ctx, cancel := context.WithTimeout(ctx, doctorTimeout)
 	defer cancel()
 	nodes := map[string]string{}

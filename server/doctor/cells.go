@@ -51,7 +51,7 @@ type CellFacts struct {
 }
 
 // gatherCells examines each cell through its own nodes. It returns why topics cannot be read, if a cell is down.
-func (f *Facts) gatherCells(ctx context.Context, c *client.Client, cells wire.Cells) (unreadable error) {
+func (f *Facts) gatherCells(ctx context.Context, c *api.Client, cells wire.Cells) (unreadable error) {
 	in := &Installation{Cells: cells, PerCell: make([]CellFacts, len(cells.Cells))}
 	f.Installation = in
 	var known []string
@@ -84,7 +84,7 @@ func (f *Facts) gatherCells(ctx context.Context, c *client.Client, cells wire.Ce
 	return unreadable
 }
 
-func (in *Installation) gatherEach(ctx context.Context, c *client.Client, known []string) {
+func (in *Installation) gatherEach(ctx context.Context, c *api.Client, known []string) {
 	var workers errgroup.Group
 	workers.SetLimit(16)
 	for i, own := range c.CellClients(ctx, in.Cells.Cells) {
@@ -132,12 +132,12 @@ func (in *Installation) brokenLinks() map[string][]string {
 }
 
 // gatherCell asks each of the cell's addresses once, so that a cell that is down does not delay the report.
-func gatherCell(ctx context.Context, c *client.Client, cell wire.Cell, urls, known []string) (out CellFacts) {
+func gatherCell(ctx context.Context, c *api.Client, cell wire.Cell, urls, known []string) (out CellFacts) {
 	for _, url := range c.Servers() {
 		ask, cancel := context.WithTimeout(ctx, scrapeTimeout)
 		cluster, err := c.ClusterAt(ask, url)
 		if err == nil {
-			if err = client.CheckCell(cell, cluster.ClusterID); err != nil {
+			if err = api.CheckCell(cell, cluster.ClusterID); err != nil {
 				if view, _ := c.CellsAt(ask, url); view.Detached && view.Self == cell.ID {
 					out.Detached, out.URL = true, url
 				}
@@ -157,7 +157,7 @@ func gatherCell(ctx context.Context, c *client.Client, cell wire.Cell, urls, kno
 }
 
 // stuckRoutes returns the routes whose change does not end within routeChangeMax.
-func stuckRoutes(ctx context.Context, c *client.Client) ([]wire.TopicRoute, error) {
+func stuckRoutes(ctx context.Context, c *api.Client) ([]wire.TopicRoute, error) {
 	var stuck []wire.TopicRoute
 	for start, first := time.Now(), true; ; first = false {
 		routes, err := c.Routes(ctx)

@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-func (f *Facts) gatherDeployments(ctx context.Context, c *client.Client) {
+func (f *Facts) gatherDeployments(ctx context.Context, c *api.Client) {
 	if f.SubscriptionsErr != nil { // checkEndpoints reports it
 		return
 	}

@@ -61,7 +61,7 @@ type Facts struct {
 	// cell is the number of the cell that Cluster is, or empty.
 	cell string
 	// hung has those of OldGroups whose handlers do not finish, by topic and name.
-	hung map[[2]string]client.GroupActivity
+	hung map[[2]string]api.GroupActivity
 	// omitsPreviews is set by OmitPreviews.
 	omitsPreviews bool
 	// GroupsErr, SubscriptionsErr and RegionsErr say why those could not be read.
@@ -81,7 +81,7 @@ type Node struct {
 }
 
 // Gather queries the cluster, or every cell, and each node. It fails only if no node reports the cluster's status.
-func Gather(ctx context.Context, c *client.Client, stuckAfter time.Duration) (*Facts, error) {
+func Gather(ctx context.Context, c *api.Client, stuckAfter time.Duration) (*Facts, error) {
 	cluster, err := c.ClusterFromQuorum(ctx)
 	if err != nil {
 		return nil, err
@@ -124,7 +124,7 @@ func Gather(ctx context.Context, c *client.Client, stuckAfter time.Duration) (*F
 }
 
 // gatherNodes examines the members of f.Cluster, and looks at the URLs for clusters other than it and the known ones.
-func (f *Facts) gatherNodes(ctx context.Context, c *client.Client, urls, known []string) {
+func (f *Facts) gatherNodes(ctx context.Context, c *api.Client, urls, known []string) {
 	f.givenURLs = c.Servers()
 	f.Nodes = make([]Node, len(f.Cluster.Nodes))
 	var wg sync.WaitGroup
@@ -137,7 +137,7 @@ func (f *Facts) gatherNodes(ctx context.Context, c *client.Client, urls, known [
 }
 
 // scrapeMember reads a member's metrics at its advertised address, or else at whichever of the client's servers it is.
-func scrapeMember(ctx context.Context, c *client.Client, member wire.ClusterNode, cell string) Node {
+func scrapeMember(ctx context.Context, c *api.Client, member wire.ClusterNode, cell string) Node {
 	scheme, _, _ := strings.Cut(c.Server(), "://")
 	var first error
 	for i, base := range append([]string{scheme + "://" + member.HTTP}, c.Servers()...) {
@@ -168,7 +168,7 @@ func scrapeMember(ctx context.Context, c *client.Client, member wire.ClusterNode
 
 // unlessDeleted ignores the error for a topic or group that was deleted after it was listed.
 func unlessDeleted(err error) error {
-	if e, ok := errors.AsType[*client.Error](err); ok && e.Status == errs.NotFound.Info().Status {
+	if e, ok := errors.AsType[*api.Error](err); ok && e.Status == errs.NotFound.Info().Status {
 		return nil
 	}
 	return err

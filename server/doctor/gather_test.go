@@ -25,7 +25,7 @@ func TestDeletedGroupHidesNoOther(t *testing.T) {
 	}
 	web := httptest.NewServer(mux)
 	defer web.Close()
-	c, err := client.New(client.Options{Servers: []string{web.URL}})
+	c, err := api.New(api.Options{Servers: []string{web.URL}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,7 +53,7 @@ func TestGroupsAreReadInPages(t *testing.T) {
 		json.NewEncoder(w).Encode(document)
 	}))
 	defer web.Close()
-	c, err := client.New(client.Options{Servers: []string{web.URL}})
+	c, err := api.New(api.Options{Servers: []string{web.URL}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -21,7 +21,7 @@ const (
 )
 
 // gatherGroups finds the groups that have lost messages or are about to, and the active ones with an unacknowledged message from before the cutoff.
-func (f *Facts) gatherGroups(ctx context.Context, c *client.Client, cutoff time.Time) error {
+func (f *Facts) gatherGroups(ctx context.Context, c *api.Client, cutoff time.Time) error {
 	var mu sync.Mutex
 	var old []wire.Group
 	examine := func(g wire.Group) {
@@ -42,7 +42,7 @@ func (f *Facts) gatherGroups(ctx context.Context, c *client.Client, cutoff time.
 	}
 	err := eachGroup(func(after string) (wire.Groups, error) { return c.AllGroups(ctx, after, pageSize) }, examine)
 	// Up to 0.5.0, a node lacks the route and a leader the query.
-	if e, ok := errors.AsType[*client.Error](err); ok && slices.Contains([]int{http.StatusNotFound, http.StatusBadRequest}, e.Status) {
+	if e, ok := errors.AsType[*api.Error](err); ok && slices.Contains([]int{http.StatusNotFound, http.StatusBadRequest}, e.Status) {
 		f.LossyGroups, f.ParkedGroups, f.UnparkedGroups, old = nil, nil, nil, nil
 		err = eachGroupByTopic(ctx, c, examine)
 	}
@@ -53,7 +53,7 @@ func (f *Facts) gatherGroups(ctx context.Context, c *client.Client, cutoff time.
 }
 
 // gatherRates sets OldGroups to those of the groups whose topic is not paused.
-func (f *Facts) gatherRates(ctx context.Context, c *client.Client, groups []wire.Group) error {
+func (f *Facts) gatherRates(ctx context.Context, c *api.Client, groups []wire.Group) error {
 	paused := map[string]bool{}
 	if err := eachTopic(ctx, c, func(t wire.Topic) { paused[t.Name] = t.Settings.Paused }); err != nil {
 		return err
@@ -77,7 +77,7 @@ func (f *Facts) gatherRates(ctx context.Context, c *client.Client, groups []wire
 }
 
 // eachGroupByTopic makes a request for each topic that has groups, and calls visit concurrently.
-func eachGroupByTopic(ctx context.Context, c *client.Client, visit func(wire.Group)) error {
+func eachGroupByTopic(ctx context.Context, c *api.Client, visit func(wire.Group)) error {
 	workers, ctx := errgroup.WithContext(ctx)
 	workers.SetLimit(concurrentRequests)
 	err := eachTopic(ctx, c, func(t wire.Topic) {
@@ -101,7 +101,7 @@ func eachGroup(list func(after string) (wire.Groups, error), visit func(wire.Gro
 	}
 }
 
-func eachTopic(ctx context.Context, c *client.Client, visit func(wire.Topic)) error {
+func eachTopic(ctx context.Context, c *api.Client, visit func(wire.Topic)) error {
 	for after := ""; ; {
 		page, err := c.Topics(ctx, after, pageSize)
 		for _, t := range page.Topics {

@@ -19,10 +19,10 @@ const (
 )
 
 // gatherHung finds the old groups whose handlers do not finish. One that cannot be read keeps its general finding.
-func (f *Facts) gatherHung(ctx context.Context, c *client.Client, stuckAfter time.Duration) {
+func (f *Facts) gatherHung(ctx context.Context, c *api.Client, stuckAfter time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, hungTimeout)
 	defer cancel()
-	f.hung = map[[2]string]client.GroupActivity{}
+	f.hung = map[[2]string]api.GroupActivity{}
 	var mu sync.Mutex
 	var workers errgroup.Group
 	workers.SetLimit(concurrentRequests)
@@ -42,7 +42,7 @@ func (f *Facts) gatherHung(ctx context.Context, c *client.Client, stuckAfter tim
 	_ = workers.Wait() // none fails
 }
 
-func isHung(a *client.GroupActivity, stuckAfter time.Duration) bool {
+func isHung(a *api.GroupActivity, stuckAfter time.Duration) bool {
 	return a.State == "stalled" && a.Inflight > 0 || a.OldestRunning.Seconds >= max(stuckAfter, hungAfterMin).Seconds()
 }
 

@@ -21,7 +21,7 @@ func TestHungHandlers(t *testing.T) {
 		"no consumer":                {"stalled", 0, 0, StuckAfter, false},
 		"just delivered":             {"steady", 1, time.Second, 0, false},
 	} {
-		a := client.GroupActivity{State: test.state, Inflight: test.inflight}
+		a := api.GroupActivity{State: test.state, Inflight: test.inflight}
 		a.OldestRunning.Seconds = test.running.Seconds()
 		if got := isHung(&a, test.stuckAfter); got != test.want {
 			t.Errorf("%s: %v", name, got)

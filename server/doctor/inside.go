@@ -22,8 +22,8 @@ type Get func(ctx context.Context, cell int, node, uri string) (status int, body
 // FromNode runs the checks inside the given node, for its console. scheme is that of the nodes' HTTP ports.
 func FromNode(ctx context.Context, cell int, node, scheme string, get Get) ([]Finding, error) {
 	const self = "localhost"
-	options := client.Options{Servers: []string{self}, Transport: peerTransport{get, map[string]peer{self: {cell, node}}}, Patience: -1}
-	c, err := client.New(options)
+	options := api.Options{Servers: []string{self}, Transport: peerTransport{get, map[string]peer{self: {cell, node}}}, Patience: -1}
+	c, err := api.New(options)
 	if err != nil {
 		return nil, err
 	}
@@ -37,7 +37,7 @@ func FromNode(ctx context.Context, cell int, node, scheme string, get Get) ([]Fi
 	hosts := map[string]peer{self: {cell, node}}
 	for _, other := range cells.Cells {
 		for _, n := range other.Nodes {
-			hosts[client.NodeAddress(n)] = peer{other.ID, n.ID}
+			hosts[api.NodeAddress(n)] = peer{other.ID, n.ID}
 		}
 	}
 	options.Transport = peerTransport{get, hosts}
@@ -46,7 +46,7 @@ func FromNode(ctx context.Context, cell int, node, scheme string, get Get) ([]Fi
 		hosts[n.HTTP], hosts[alias] = peer{cell, n.ID}, peer{cell, n.ID}
 		options.Servers = append(options.Servers, alias)
 	}
-	if c, err = client.New(options); err != nil {
+	if c, err = api.New(options); err != nil {
 		return nil, err
 	}
 	facts, err := Gather(ctx, c, StuckAfter)
@@ -62,7 +62,7 @@ func FromNode(ctx context.Context, cell int, node, scheme string, get Get) ([]Fi
 // advertiseURLs replaces the URLs that only peerTransport understands with those that an operator can use in a fix.
 func (f *Facts) advertiseURLs(scheme string) {
 	for i, n := range f.Nodes {
-		f.Nodes[i].URL = scheme + "://" + client.NodeAddress(wire.CellNode{HTTP: n.HTTP, Peer: n.Peer})
+		f.Nodes[i].URL = scheme + "://" + api.NodeAddress(wire.CellNode{HTTP: n.HTTP, Peer: n.Peer})
 	}
 	if f.Installation == nil {
 		return

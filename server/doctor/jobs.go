@@ -22,7 +22,7 @@ type Jobs struct {
 	Err        error
 }
 
-func (f *Facts) gatherJobs(ctx context.Context, c *client.Client, stuckAfter time.Duration) {
+func (f *Facts) gatherJobs(ctx context.Context, c *api.Client, stuckAfter time.Duration) {
 	queues, err := c.JobQueues(ctx, nil, "", oldJobQueuesMax+1)
 	if !errors.Is(err, errs.Of(errs.NotFound)) { // an older release does not know them
 		f.Jobs = Jobs{queues, stuckAfter, err}

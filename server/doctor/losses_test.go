@@ -7,13 +7,13 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server"
+	"tercet.dev/tercet/server/api"
 )
 
 // groupsAfter returns the facts about the groups of a node that has applied some commands.
@@ -25,7 +25,7 @@ func groupsAfter(t *testing.T, commands ...proto.Command) *Facts {
 	}
 	web := httptest.NewServer(handler)
 	defer web.Close()
-	c, err := client.New(client.Options{Servers: []string{web.URL}})
+	c, err := api.New(api.Options{Servers: []string{web.URL}})
 	if err != nil {
 		t.Fatal(err)
 	}

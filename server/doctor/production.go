@@ -22,12 +22,12 @@ type production struct {
 }
 
 type lastBackup struct {
-	Last *client.BackupRecord `json:"last"`
+	Last *api.BackupRecord `json:"last"`
 	err  error
 }
 
 // DiagnoseProduction is Diagnose with the production checklist. The items that it cannot check come last.
-func DiagnoseProduction(ctx context.Context, c *client.Client, f *Facts) []Finding {
+func DiagnoseProduction(ctx context.Context, c *api.Client, f *Facts) []Finding {
 	p := &production{server: c.Server(), backups: map[string]lastBackup{}, tokensErr: errors.New("the cluster has no leader")}
 	if f.Cluster.Leader != "" {
 		ask, cancel := context.WithTimeout(ctx, 2*scrapeTimeout)
@@ -53,7 +53,7 @@ func DiagnoseProduction(ctx context.Context, c *client.Client, f *Facts) []Findi
 	return p.diagnose(f)
 }
 
-func readLastBackup(ctx context.Context, c *client.Client, url string) (b lastBackup) {
+func readLastBackup(ctx context.Context, c *api.Client, url string) (b lastBackup) {
 	ctx, cancel := context.WithTimeout(ctx, scrapeTimeout)
 	defer cancel()
 	body, err := c.ReadAt(ctx, url, "/v1/backup/last")

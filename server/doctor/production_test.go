@@ -47,7 +47,7 @@ func productionFacts(t *testing.T, from, to string) (*Facts, *production) {
 	}
 	return f, &production{
 		tokens:  []wire.Token{{Scopes: []string{"publish", "admin:a*"}}, {Scopes: []string{"publish,receive:admin"}}},
-		backups: map[string]lastBackup{"": {Last: &client.BackupRecord{Created: f.Time.Add(-time.Hour), Encrypted: true}}},
+		backups: map[string]lastBackup{"": {Last: &api.BackupRecord{Created: f.Time.Add(-time.Hour), Encrypted: true}}},
 	}
 }
 

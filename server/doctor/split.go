@@ -19,7 +19,7 @@ type OtherCluster struct {
 
 // otherClusters asks every given URL and every member for its cluster, and returns each cluster other than home and the
 // known ones once, and the errors of the URLs that report none.
-func otherClusters(ctx context.Context, c *client.Client, home *wire.Cluster, urls, known []string) ([]OtherCluster, map[string]error) {
+func otherClusters(ctx context.Context, c *api.Client, home *wire.Cluster, urls, known []string) ([]OtherCluster, map[string]error) {
 	scheme, _, _ := strings.Cut(c.Server(), "://")
 	for _, member := range home.Nodes {
 		if url := scheme + "://" + member.HTTP; member.HTTP != "" && !slices.Contains(urls, url) {

@@ -39,7 +39,7 @@ func TestOldNodesReturnAfterARecovery(t *testing.T) {
 		{[]string{n2}, Failure, "take n2, n3 away"},
 		{[]string{n1, unrelated}, Failure, "--server"},
 	} {
-		cl, err := client.New(client.Options{Servers: c.servers})
+		cl, err := api.New(api.Options{Servers: c.servers})
 		if err != nil {
 			t.Fatal(err)
 		}

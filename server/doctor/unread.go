@@ -37,7 +37,7 @@ type Unread struct {
 }
 
 // gatherUnread examines the old polling groups, and the topics that have messages and no group.
-func (f *Facts) gatherUnread(ctx context.Context, c *client.Client, stuckAfter time.Duration) {
+func (f *Facts) gatherUnread(ctx context.Context, c *api.Client, stuckAfter time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, unreadTimeout)
 	defer cancel()
 	var candidates []Unread
@@ -65,7 +65,7 @@ func (f *Facts) gatherUnread(ctx context.Context, c *client.Client, stuckAfter t
 var httpName = regexp.MustCompile(`^[\w-]+$`)
 
 // topicsWithoutGroups prefers the names that HTTP allows, because entries of XADD rarely expire.
-func (f *Facts) topicsWithoutGroups(ctx context.Context, c *client.Client) []Unread {
+func (f *Facts) topicsWithoutGroups(ctx context.Context, c *api.Client) []Unread {
 	var topics, streams []Unread
 	err := eachTopic(ctx, c, func(t wire.Topic) {
 		list := &streams
@@ -82,7 +82,7 @@ func (f *Facts) topicsWithoutGroups(ctx context.Context, c *client.Client) []Unr
 }
 
 // confirmUnread asks the nodes until one has a reader, and completes u.
-func (f *Facts) confirmUnread(ctx context.Context, c *client.Client, u *Unread, stuckAfter time.Duration) (unread bool) {
+func (f *Facts) confirmUnread(ctx context.Context, c *api.Client, u *Unread, stuckAfter time.Duration) (unread bool) {
 	for _, n := range f.Nodes {
 		r, err := wire.Readers{}, n.Err
 		if err == nil {

@@ -58,7 +58,7 @@ func TestIncompleteCheckWarnsOnlyBesideAnUnreadTopic(t *testing.T) {
 func TestCheckThatCannotListTopicsIsIncomplete(t *testing.T) {
 	web := httptest.NewServer(http.NotFoundHandler())
 	defer web.Close()
-	c, err := client.New(client.Options{Servers: []string{web.URL}, Patience: -1})
+	c, err := api.New(api.Options{Servers: []string{web.URL}, Patience: -1})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -20,12 +20,12 @@ import (
 
 	"go.uber.org/goleak"
 
-	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -128,7 +128,7 @@ func (m *member) create(node string, life time.Duration) wire.CreatedJoinToken {
 	}
 	served := make(chan error, 1)
 	go func() { served <- s.Serve(l) }()
-	cl, err := client.New(client.Options{Servers: []string{"http://" + l.Addr().String()}})
+	cl, err := api.New(api.Options{Servers: []string{"http://" + l.Addr().String()}})
 	if err != nil {
 		m.t.Fatal(err)
 	}

@@ -93,7 +93,7 @@ func TestBatchFormatAndResults(t *testing.T) {
 func TestBatchesOfABacklog(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
 	for range 3 {
-		if _, _, err := r.SendBatch(t.Context(), "t", make([]client.Message, 100), client.Default); err != nil {
+		if _, _, err := r.SendBatch(t.Context(), "t", make([]api.Message, 100), api.Default); err != nil {
 			t.Fatal(err)
 		}
 	}

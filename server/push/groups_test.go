@@ -22,7 +22,7 @@ func TestDeletingASubscriptionKeepsTheGroupsOwnSettings(t *testing.T) {
 			}
 		}
 		s := r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: newEndpointServer(t).URL, MaxDeliveries: new(int64(3)), Park: true})
-		own, left := client.Settings{"maxConcurrency": 9}, "0 deliveries, park false, 9 in flight"
+		own, left := api.Settings{"maxConcurrency": 9}, "0 deliveries, park false, 9 in flight"
 		if hasOverrides(r.d.backend) {
 			own["maxDeliveries"], own["park"], left = 5, true, "5 deliveries, park true, 9 in flight"
 		}

@@ -16,7 +16,6 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
@@ -24,6 +23,7 @@ import (
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -36,7 +36,7 @@ type rig struct {
 	node *raft.Node
 	d    *Dispatcher
 	url  string
-	*client.Client
+	*api.Client
 }
 
 var loopback = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("::1/128")}
@@ -92,7 +92,7 @@ func newRigWith(t *testing.T, node *raft.Node, backend Backend, allow []netip.Pr
 	go func() { served <- s.Serve(l) }()
 	d.Start()
 	r := &rig{t: t, node: node, d: d, url: "http://" + l.Addr().String()}
-	if r.Client, err = client.New(client.Options{Servers: []string{r.url}}); err != nil {
+	if r.Client, err = api.New(api.Options{Servers: []string{r.url}}); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {

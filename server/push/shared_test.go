@@ -21,7 +21,7 @@ func (r *rig) subscribe(app *testEndpointServer, deployment, fields string) {
 	r.create(s)
 }
 
-func (r *rig) ownSettings(s client.Settings) {
+func (r *rig) ownSettings(s api.Settings) {
 	r.t.Helper()
 	if _, err := r.CreateGroup(r.t.Context(), "t", "g", wire.Start{}, s); err != nil {
 		r.t.Fatal(err)
@@ -42,7 +42,7 @@ func TestLastFailureInASharedGroupIsNotAnAcknowledgement(t *testing.T) {
 		for _, batch := range []string{"", `,"batchSize":10`} {
 			t.Run(fmt.Sprint(park, batch), func(t *testing.T) {
 				r, app := newRig(t), newEndpointServer(t)
-				r.ownSettings(client.Settings{"park": park})
+				r.ownSettings(api.Settings{"park": park})
 				r.subscribe(app, "a", `"maxDeliveries":2`+batch)
 				r.subscribe(app, "b", `"maxDeliveries":5`)
 				r.publish("t", "x", wire.HeaderDeployment, "a")
@@ -72,12 +72,12 @@ func TestSubscriptionGetsNoRateOrBurstFromAnother(t *testing.T) {
 	t.Parallel()
 	const fast, slow = `"rate":"100/s","burst":30`, `"rate":"1/h"`
 	for name, c := range map[string]struct {
-		own  client.Settings
+		own  api.Settings
 		a, b string
 	}{
 		"its own rate":            {nil, slow, fast},
-		"the group's rate":        {client.Settings{"rate": "1/h"}, "", fast},
-		"a burst of another rate": {client.Settings{"rate": "100/s", "burst": 30}, slow, ""},
+		"the group's rate":        {api.Settings{"rate": "1/h"}, "", fast},
+		"a burst of another rate": {api.Settings{"rate": "100/s", "burst": 30}, slow, ""},
 		"per key":                 {nil, `"keyRate":"1/h"`, `"keyRate":"100/s","keyBurst":30`},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/testing/testenv"
-	api "tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/test/harness"
 	"tercet.dev/tercet/test/history"
 	"tercet.dev/tercet/test/workload"

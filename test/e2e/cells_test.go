@@ -14,7 +14,7 @@ import (
 
 	"tercet.dev/tercet/internal/sys/launch"
 	"tercet.dev/tercet/internal/testing/testenv"
-	api "tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
 )

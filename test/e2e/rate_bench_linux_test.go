@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	api "tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/api"
 )
 
 // BenchmarkRateAccuracy lets long polls drain a backlog at a limited rate. It reports the achieved rate after the first second, and the most

@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/testing/testenv"
-	api "tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/api"
 	goclient "tercet.dev/tercet/server/client"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"

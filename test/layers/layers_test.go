@@ -23,27 +23,23 @@ type order struct {
 }
 
 var orders = []order{
-	// The table in docs/development/architecture.md.
-	{tested: "engine wal wal/smallfile", layers: []string{
-		"internal",
-		"compat/internal/lua/script",
-		"wal wal/smallfile",
-		"engine raft/handle",
-		"raft raft/documents raft/settle",
-		"server",
-		"compat",
-		"internal/app",
-		"server/node server/client",
-		"bench",
+	// The floors of docs/development/architecture.md. Tests of compat may also use the HTTP protocol.
+	{tested: "internal wal engine raft server bench", layers: []string{
+		"internal clients", "wal", "engine", "raft", "compat", "server", "bench", "cmd",
 	}},
 	// With the order above, neither imports the other.
 	{tested: ".", layers: []string{"engine", "wal"}},
+	// Tests may use the harness and the examples, and only they.
+	{layers: []string{".", "test examples"}},
 	{tested: ".", layers: []string{".", "cmd"}},
-	{root: "engine/internal", tested: ".", layers: strings.Fields(`order proto store block session document topic
-		idempotency ledger rate group backlog keyed waiter delay`)},
+	{root: "server", layers: []string{".", "daemon", "node client celltest"}},
+	{root: "engine", tested: "proto internal", layers: strings.Fields(`internal/order proto internal/storage/store
+		internal/storage/block internal/session internal/document internal/messages/topic
+		internal/messages/idempotency internal/groups/ledger internal/groups/rate internal/groups/group
+		internal/groups/backlog internal/groups/keyed internal/groups/waiter internal/messages/delay`)},
 	// These are above all the engine's other packages.
-	{root: "engine/internal", tested: ".", layers: strings.Fields(`. upload keyspace publish shard queue keys stream
-		apply checkpoint speculation scrub handle`)},
+	{root: "engine/internal", tested: ".", layers: strings.Fields(`. messages/upload keyspace messages/publish shard
+		commands/queue commands/keys commands/stream commands/apply checkpoint speculation scrub`)},
 }
 
 // match returns the length of the longest of dirs that contains a package, or 0.
@@ -121,7 +117,10 @@ func TestUpwardImportsAreFound(t *testing.T) {
 	for file, imported := range map[string]string{
 		"engine/a.go":                            "wal/disk",
 		"wal/a_test.go":                          "engine",
-		"engine/kv/a.go":                         "compat/internal/lua/script",
+		"internal/limits/a.go":                   "engine/kv",
+		"raft/a_test.go":                         "server/servertest",
+		"compat/gateway/a.go":                    "server/wire",
+		"bench/a.go":                             "test/harness",
 		"server/push/a.go":                       "server/client",
 		"test/e2e/a_test.go":                     "cmd/tercet",
 		"engine/internal/order/a.go":             "engine/proto",

@@ -166,20 +166,20 @@ func TestStopBehindHAProxy(t *testing.T) {
 func TestLargeMessageBehindHAProxy(t *testing.T) {
 	testenv.Integration(t)
 	c := startCutOff(t, "", true)
-	api, err := client.New(client.Options{Servers: c.urls, Token: adminToken, TLS: c.certificates.Client})
+	admin, err := api.New(api.Options{Servers: c.urls, Token: adminToken, TLS: c.certificates.Client})
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer api.Close()
-	m := client.Message{Key: "k", Body: bytes.Repeat([]byte("large "), 1<<20), Header: http.Header{}}
+	defer admin.Close()
+	m := api.Message{Key: "k", Body: bytes.Repeat([]byte("large "), 1<<20), Header: http.Header{}}
 	for i := range 120 {
 		m.Header.Set(fmt.Sprint("Tenant_", i), strings.Repeat("x", 120))
 	}
-	id, _, err := api.Send(t.Context(), "t", m, client.Default)
+	id, _, err := admin.Send(t.Context(), "t", m, api.Default)
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err := api.ReceiveID(t.Context(), "t", group, id, client.ReceiveOptions{})
+	got, err := admin.ReceiveID(t.Context(), "t", group, id, api.ReceiveOptions{})
 	if err != nil || !bytes.Equal(got.Body, m.Body) || got.Header.Get("Tenant_119") != m.Header.Get("Tenant_119") {
 		t.Errorf("the message has changed: %v", err)
 	}

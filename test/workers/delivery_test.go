@@ -28,7 +28,7 @@ func drain(r *rig) {
 	const backlog, all = 20, 25
 	l := r.keepLedger(0)
 	for n := range backlog {
-		r.publishMessage(client.Message{Body: []byte(payload(n)), Deployment: []string{"", "dpl_earlier"}[n%2]})
+		r.publishMessage(api.Message{Body: []byte(payload(n)), Deployment: []string{"", "dpl_earlier"}[n%2]})
 		l.sent(n)
 	}
 	worker, send := r.startWorker(settings{concurrency: 12}), r.startSender()
@@ -90,7 +90,7 @@ func failures(r *rig) {
 			}
 		}
 	}
-	r.setGroup(client.Settings{"maxDeliveries": 11, "park": true})
+	r.setGroup(api.Settings{"maxDeliveries": 11, "park": true})
 	worker := r.startWorker(settings{leaseSeconds: 30})
 	id := r.publish(0)
 	failRepeatedly(id, 1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300)
@@ -99,8 +99,8 @@ func failures(r *rig) {
 	}
 
 	// The cause is also recorded if the message expires before its retry.
-	r.setGroup(client.Settings{"maxDeliveries": 0, "park": false})
-	id = r.publishMessage(client.Message{Body: []byte(payload(1)), Retention: 2 * time.Minute})
+	r.setGroup(api.Settings{"maxDeliveries": 0, "park": false})
+	id = r.publishMessage(api.Message{Body: []byte(payload(1)), Retention: 2 * time.Minute})
 	failRepeatedly(id, 1, 2, 4, 8, 16, 32, 64)
 	r.expect(id, 8).fail(cause(8))
 	if got := r.awaitState(id, "waiting").LastError; !strings.Contains(got, cause(8)) {
@@ -112,8 +112,8 @@ func failures(r *rig) {
 // A body that is not JSON harms neither the worker nor the other messages of its receive.
 func unparsableBody(r *rig) {
 	const body = "{\"n\":\xff\x00"
-	r.setGroup(client.Settings{"maxDeliveries": 1, "park": true})
-	bad, good := r.publishMessage(client.Message{Body: []byte(body)}), r.publish(1)
+	r.setGroup(api.Settings{"maxDeliveries": 1, "park": true})
+	bad, good := r.publishMessage(api.Message{Body: []byte(body)}), r.publish(1)
 	worker := r.startWorker(settings{concurrency: 2})
 	calls := []*call{r.next()}
 	if !r.parsesJSON {
@@ -177,7 +177,7 @@ func finalError(r *rig) {
 	r.startWorker(settings{})
 	r.expect(id, 1).fail("final: too early")
 	second := r.expect(id, 2)
-	r.setGroup(client.Settings{"park": true})
+	r.setGroup(api.Settings{"park": true})
 	second.fail("final: no such order")
 	if got := r.awaitState(id, "parked"); got.Deliveries != 2 || !strings.Contains(got.LastError, "no such order") {
 		r.Errorf("%+v", got)

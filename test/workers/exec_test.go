@@ -49,7 +49,7 @@ func TestExecWorker(t *testing.T) {
 	start := func(t *testing.T, flags ...string) (*rig, *harness.Process) {
 		r := newRig(t, c, program{dir: t.TempDir()})
 		r.worker = append([]string{harness.Binary(t), "receive", r.topic, "--group", group, "--worker"}, flags...)
-		r.setGroup(client.Settings{"maxDeliveries": 1, "park": true})
+		r.setGroup(api.Settings{"maxDeliveries": 1, "park": true})
 		return r, r.startWorker(settings{})
 	}
 	t.Run("time-limit", func(t *testing.T) {
@@ -60,7 +60,7 @@ func TestExecWorker(t *testing.T) {
 	})
 	t.Run("signal-to-every-process", func(t *testing.T) {
 		r, worker := start(t, "--exec", `[ -e began ] || { touch began; echo "$TERCET_MESSAGE_HEADERS $$ runs"; sleep 600; }`)
-		id := r.publishMessage(client.Message{Header: http.Header{"X-City": {"Łódź"}}})
+		id := r.publishMessage(api.Message{Header: http.Header{"X-City": {"Łódź"}}})
 		var command int
 		harness.Until(t, patience, "the command", func() error {
 			_, rest, _ := strings.Cut(worker.Log(), `{"x-city":"Łódź"} `)

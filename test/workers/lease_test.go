@@ -168,7 +168,7 @@ func stopDuringReceive(r *rig) {
 		maps.Copy(w.Header(), response.Header())
 		w.Write(response.Body.Bytes())
 	})
-	r.setGroup(client.Settings{"maxDeliveries": 1, "park": true})
+	r.setGroup(api.Settings{"maxDeliveries": 1, "park": true})
 	id := r.publish(0)
 	worker := r.startWorker(settings{})
 	await(r, "a receive", leased)

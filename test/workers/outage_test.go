@@ -40,13 +40,13 @@ func badResponses(r *rig) {
 		q.forward()
 	})
 	r.urls = append([]string{"http://" + harness.FreeAddr(r)}, r.urls...)
-	r.setGroup(client.Settings{"paused": true})
+	r.setGroup(api.Settings{"paused": true})
 	worker, id := r.startWorker(settings{}), r.publish(0)
 	await(r, "a receive after the bad responses", paused)
 	if log := worker.Log(); !outageLine.MatchString(log) {
 		r.Errorf("the worker has not logged the outage: %q", log)
 	}
-	r.setGroup(client.Settings{"paused": false})
+	r.setGroup(api.Settings{"paused": false})
 	r.complete(id, 1)
 	r.stop(worker)
 }

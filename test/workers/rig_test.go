@@ -37,7 +37,7 @@ const (
 type cluster struct {
 	*harness.Cluster
 	urls  []string
-	admin *client.Client
+	admin *api.Client
 	// ca is the file of the nodes' CA, if they use TLS.
 	ca string
 }
@@ -52,12 +52,12 @@ func withTokens(t testing.TB, nodes *harness.Cluster, o harness.Options) *cluste
 	for _, n := range c.Nodes {
 		c.urls = append(c.urls, n.URL())
 	}
-	options := client.Options{Servers: c.urls, Token: adminToken, Patience: harness.Patience(patience)}
+	options := api.Options{Servers: c.urls, Token: adminToken, Patience: harness.Patience(patience)}
 	if o.TLS != nil {
 		c.ca, options.TLS = o.TLS.CA, o.TLS.Client
 	}
 	var err error
-	if c.admin, err = client.New(options); err != nil {
+	if c.admin, err = api.New(options); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(c.admin.Close)
@@ -74,7 +74,7 @@ func withTokens(t testing.TB, nodes *harness.Cluster, o harness.Options) *cluste
 type rig struct {
 	testing.TB
 	program
-	admin *client.Client
+	admin *api.Client
 	ca    string
 	topic string
 	// urls are what the next process gets in TERCET_URL.
@@ -195,18 +195,18 @@ func (r *rig) startSender(env ...string) func(n int) error {
 // publish stores the n-th message without the sender, and returns its ID.
 func (r *rig) publish(n int) string {
 	r.Helper()
-	return r.publishMessage(client.Message{Body: []byte(payload(n))})
+	return r.publishMessage(api.Message{Body: []byte(payload(n))})
 }
 
-func (r *rig) publishMessage(m client.Message) string {
+func (r *rig) publishMessage(m api.Message) string {
 	r.Helper()
 	m.ContentType = "application/json"
-	id, _, err := r.admin.Send(r.Context(), r.topic, m, client.Default)
+	id, _, err := r.admin.Send(r.Context(), r.topic, m, api.Default)
 	r.must(err)
 	return id
 }
 
-func (r *rig) setGroup(s client.Settings) {
+func (r *rig) setGroup(s api.Settings) {
 	r.Helper()
 	_, err := r.admin.CreateGroup(r.Context(), r.topic, group, wire.Start{}, s)
 	r.must(err)

@@ -200,7 +200,7 @@ func silentPoll(r *rig) {
 			q.forward()
 		}
 	})
-	r.setGroup(client.Settings{"maxDeliveries": 1, "park": true})
+	r.setGroup(api.Settings{"maxDeliveries": 1, "park": true})
 	id := r.publish(0)
 	r.startWorker(settings{})
 	c := r.next()

@@ -16,7 +16,7 @@ import (
 var ErrLeaseLost = errors.New("tercet: lease lost")
 
 // process runs the handler while renewing the lease, then acknowledges or releases the message.
-func (r *run) process(handlers context.Context, m *client.Delivery) {
+func (r *run) process(handlers context.Context, m *api.Delivery) {
 	detached := context.WithoutCancel(handlers)
 	ctx, cancel := context.WithCancelCause(handlers)
 	defer cancel(nil)
@@ -37,12 +37,12 @@ func (r *run) process(handlers context.Context, m *client.Delivery) {
 		reason := failure.Error()
 		reason = strings.ToValidUTF8(reason[:min(len(reason), limits.ReasonBytesMax)], "")
 		err = withinExpiry(m, delay, func(delay time.Duration) error {
-			if !errors.Is(failure, client.ErrFinal) {
+			if !errors.Is(failure, api.ErrFinal) {
 				return r.Client.Release(detached, r.Topic, r.Group, m.Receipt, delay, reason)
 			}
 			rejected, err := r.Client.Reject(detached, r.Topic, r.Group, m.Receipt, delay, reason)
 			if err == nil && !rejected {
-				r.Log.Warn("tercet: "+client.NotRejected, "id", m.ID)
+				r.Log.Warn("tercet: "+api.NotRejected, "id", m.ID)
 			}
 			return err
 		})
@@ -53,14 +53,14 @@ func (r *run) process(handlers context.Context, m *client.Delivery) {
 }
 
 // giveBack returns a message that has arrived after its poll was stopped.
-func (w *Worker) giveBack(ctx context.Context, m *client.Delivery) {
+func (w *Worker) giveBack(ctx context.Context, m *api.Delivery) {
 	if err := w.Client.HandOff(ctx, w.Topic, w.Group, m.Receipt); err != nil {
 		w.Log.Warn("tercet: an unstarted message stays hidden until its lease expires", "id", m.ID, "error", err)
 	}
 }
 
 // keepLease renews a lease until stop is called, which returns why the lease was lost, if it was.
-func (w *Worker) keepLease(ctx context.Context, m *client.Delivery, lose context.CancelCauseFunc) (stop func() error) {
+func (w *Worker) keepLease(ctx context.Context, m *api.Delivery, lose context.CancelCauseFunc) (stop func() error) {
 	ctx, cancel := context.WithCancel(ctx)
 	expires, lost := time.Now().Add(w.Lease), make(chan error, 1)
 	first := time.AfterFunc(w.Lease/3, func() { // most handlers end before this, and need no goroutine
@@ -79,7 +79,7 @@ func (w *Worker) keepLease(ctx context.Context, m *client.Delivery, lose context
 }
 
 // renew extends a lease now and after each third of it, until ctx ends. It returns an error when the lease is lost.
-func (w *Worker) renew(ctx context.Context, m *client.Delivery, expires time.Time) error {
+func (w *Worker) renew(ctx context.Context, m *api.Delivery, expires time.Time) error {
 	for ; ctx.Err() == nil; syncutil.Sleep(ctx, min(w.Lease/3, time.Until(expires))) {
 		began := time.Now()
 		attempt, cancel := context.WithDeadline(ctx, expires)
@@ -103,7 +103,7 @@ func (w *Worker) renew(ctx context.Context, m *client.Delivery, expires time.Tim
 
 // withinExpiry calls change with the lease duration or retry delay d. If the node refuses because the message expires before d ends, it
 // calls change again with the time until the message expires.
-func withinExpiry(m *client.Delivery, d time.Duration, change func(time.Duration) error) error {
+func withinExpiry(m *api.Delivery, d time.Duration, change func(time.Duration) error) error {
 	err := change(d)
 	if errors.Is(err, errs.Of(errs.ExtendPastExpiry)) {
 		return change(max(time.Until(m.ExpiresAt)-time.Second, 0).Truncate(time.Second))

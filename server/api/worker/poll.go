@@ -28,9 +28,9 @@ var processName = sync.OnceValue(func() string {
 
 // poll receives up to n messages. If the client leaves the poll's node, it polls again at once. The old poll is
 // stopped, and gives back what it still brings, because its slots now belong to the new one.
-func (r *run) poll(stop context.Context, n int) ([]*client.Delivery, error) {
+func (r *run) poll(stop context.Context, n int) ([]*api.Delivery, error) {
 	type result struct {
-		messages []*client.Delivery
+		messages []*api.Delivery
 		err      error
 	}
 	for {
@@ -60,7 +60,7 @@ func (r *run) poll(stop context.Context, n int) ([]*client.Delivery, error) {
 
 // pollUntil makes one receive. When stop ends, it still returns the messages that are on their way: cancelling the request
 // would leave them leased. It half-closes the connection instead, and the node then takes back what it has not sent.
-func (w *Worker) pollUntil(stop context.Context, n int, left func()) ([]*client.Delivery, error) {
+func (w *Worker) pollUntil(stop context.Context, n int, left func()) ([]*api.Delivery, error) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(stop))
 	defer cancel()
 	var mu sync.Mutex
@@ -83,7 +83,7 @@ func (w *Worker) pollUntil(stop context.Context, n int, left func()) ([]*client.
 		mu.Unlock()
 		syncutil.Sleep(ctx, pollEndTimeout)
 	})()
-	response, err := w.Client.Receive(ctx, w.Topic, w.Group, client.ReceiveOptions{
+	response, err := w.Client.Receive(ctx, w.Topic, w.Group, api.ReceiveOptions{
 		Max: n, Visibility: w.Lease, Wait: pollWait, Latest: w.Latest, Worker: processName(), Left: left,
 		Trace: &httptrace.ClientTrace{
 			GetConn: func(string) {

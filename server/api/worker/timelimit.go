@@ -15,7 +15,7 @@ const CancelTimeoutDefault = 5 * time.Second
 var errStuck = errors.New("tercet: all handlers are stuck: they have exceeded their time limit, and ignore their context")
 
 // handle runs the handler within its time limit, and frees its slot when it returns. It does not wait for one that is stuck.
-func (r *run) handle(ctx context.Context, m *client.Delivery) error {
+func (r *run) handle(ctx context.Context, m *api.Delivery) error {
 	if r.Timeout == 0 {
 		defer r.busy.release(1)
 		return r.Handle(ctx, m)

@@ -35,7 +35,7 @@ const (
 
 // A Worker runs a handler for each message of a group. Its fields have no defaults, and leases and retry delays are in whole seconds.
 type Worker struct {
-	Client       *client.Client
+	Client       *api.Client
 	Topic, Group string
 	// PreviewPrefix is the part of Topic that a manifest leaves out.
 	PreviewPrefix string
@@ -49,13 +49,13 @@ type Worker struct {
 	Timeout, CancelTimeout time.Duration
 	// Handle returns nil to acknowledge the message, or an error to release it. Its context ends with the lease, at the time limit,
 	// or after ShutdownTimeout.
-	Handle     func(context.Context, *client.Delivery) error
-	RetryDelay func(*client.Delivery, error) time.Duration
+	Handle     func(context.Context, *api.Delivery) error
+	RetryDelay func(*api.Delivery, error) time.Duration
 	Log        *slog.Logger
 }
 
 // Backoff is the usual retry delay: 1 second, doubling with each failed delivery up to 5 minutes.
-func Backoff(m *client.Delivery) time.Duration {
+func Backoff(m *api.Delivery) time.Duration {
 	handoffs, _ := strconv.Atoi(m.Header.Get(wire.HeaderHandoffCount))
 	return min(time.Second<<min(max(int(m.Count)-handoffs-1, 0), 10), 5*time.Minute)
 }
@@ -88,7 +88,7 @@ func (w *Worker) Run(ctx context.Context) error {
 		abort()
 	})
 	r.running.Go(func() { w.warnWithoutDeadLetters(ctx) })
-	err := r.receive(ctx, func(m *client.Delivery) {
+	err := r.receive(ctx, func(m *api.Delivery) {
 		if ctx.Err() != nil {
 			r.running.Go(func() { r.giveBack(context.WithoutCancel(ctx), m) })
 		} else {
@@ -130,7 +130,7 @@ func (r *run) pause(ctx context.Context, until time.Time) {
 func letHandlersFinish() { runtime.Gosched() }
 
 // receive passes each message to start, which takes over one of the slots.
-func (r *run) receive(ctx context.Context, start func(*client.Delivery)) error {
+func (r *run) receive(ctx context.Context, start func(*api.Delivery)) error {
 	for connected := false; ; {
 		// A slot is free once its handler returns, so a receive overlaps the acknowledgements, unless those fall behind.
 		for int(r.leased.Load()) >= 2*r.Concurrency && ctx.Err() == nil {
@@ -169,14 +169,14 @@ func (r *run) receive(ctx context.Context, start func(*client.Delivery)) error {
 
 // rejected reports whether the token or a name was refused.
 func rejected(err error) bool {
-	e, ok := errors.AsType[*client.Error](err)
+	e, ok := errors.AsType[*api.Error](err)
 	return ok && (e.Status == http.StatusUnauthorized || e.Status == http.StatusForbidden || hasCode(e, errs.InvalidName))
 }
 
 // misconfigured reports whether the worker's own settings are the likely cause. Once they have worked, the same error is
 // an outage, such as an expired certificate.
 func misconfigured(err error) bool {
-	e, ok := errors.AsType[*client.Error](err)
+	e, ok := errors.AsType[*api.Error](err)
 	return ok && e.Misconfigured() ||
 		hasCode(err, errs.InvalidHeader, errs.BadRequest, errs.MisdirectedHost, errs.NotFound, errs.MethodNotAllowed, errs.WrongType)
 }

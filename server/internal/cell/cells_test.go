@@ -57,7 +57,7 @@ func TestJoin(t *testing.T) {
 	}
 	limited := get(fresh.With(admin).CreateToken(ctx, wire.NewToken{Name: "limited", Scopes: []string{"publish"}, Limits: wire.TokenLimits{BytesPerDay: 10}})).must(t).Secret
 	publish := func(c *celltest.Cell) error {
-		_, _, err := c.With(limited).Send(ctx, "t", message("0123456789"), client.Default)
+		_, _, err := c.With(limited).Send(ctx, "t", message("0123456789"), api.Default)
 		return err
 	}
 	celltest.Await(t, func() error { return publish(fresh) })
@@ -76,7 +76,7 @@ func TestCellDown(t *testing.T) {
 	t.Parallel()
 	ctx, cells := t.Context(), celltest.Start(t, 3)
 	create(t, cells[0], "t", nil)
-	get(cells[0].CreateGroup(ctx, "t", "limited", wire.Start{}, client.Settings{"maxConcurrency": 5})).must(t)
+	get(cells[0].CreateGroup(ctx, "t", "limited", wire.Start{}, api.Settings{"maxConcurrency": 5})).must(t)
 	send(t, cells[0], "t", "keyed", idempotent("k"))
 	spread(t, cells[0], "t")
 	send(t, cells[0], "t", "waits")
@@ -89,7 +89,7 @@ func TestCellDown(t *testing.T) {
 	sent := onePerCell(t, cells[1:], "t")
 	sameItems(t, "without the first cell", consume(t, cells[1], "t", group), sent)
 	trySend(t, cells[1], "t", "keyed", idempotent("k")).fails(t, "cell_unavailable")
-	tryReceive(t, cells[1], "t", "limited", client.ReceiveOptions{}).fails(t, "cell_unavailable")
+	tryReceive(t, cells[1], "t", "limited", api.ReceiveOptions{}).fails(t, "cell_unavailable")
 
 	cells[0].Start()
 	cells[2].Stop()
@@ -110,7 +110,7 @@ func TestDrainAndRemove(t *testing.T) {
 	t.Parallel()
 	ctx, cells := t.Context(), celltest.Start(t, 3)
 	for _, topic := range []string{"moved", "pinned", "spread"} {
-		get(cells[0].CreateTopic(ctx, topic, client.Settings{"dropAcknowledged": topic == "moved"})).must(t)
+		get(cells[0].CreateTopic(ctx, topic, api.Settings{"dropAcknowledged": topic == "moved"})).must(t)
 		create(t, cells[0], topic, nil)
 		move(t, cells[0], topic, 2)
 	}
@@ -163,7 +163,7 @@ func TestBalancer(t *testing.T) {
 	ctx, cells := t.Context(), celltest.Start(t, 2)
 	create(t, cells[0], "hot", nil)
 	get(cells[0].PinTopic(ctx, "hot")).must(t)
-	get(cells[1].SetBalancer(ctx, client.Settings{"enabled": true, "cpu": 1, "disk": 1, "logBytesPerSecond": 50_000, "windowSeconds": 1})).must(t)
+	get(cells[1].SetBalancer(ctx, api.Settings{"enabled": true, "cpu": 1, "disk": 1, "logBytesPerSecond": 50_000, "windowSeconds": 1})).must(t)
 	var stop atomic.Bool
 	var next atomic.Int64
 	var load sync.WaitGroup
@@ -206,7 +206,7 @@ func TestRemoveLostCell(t *testing.T) {
 	t.Parallel()
 	ctx, cells := t.Context(), celltest.Start(t, 3)
 	for _, topic := range []string{"moved", "spread"} {
-		create(t, cells[0], topic, client.Settings{"maxConcurrency": 100})
+		create(t, cells[0], topic, api.Settings{"maxConcurrency": 100})
 		send(t, cells[0], topic, "kept", idempotent("kept"))
 		move(t, cells[0], topic, 2)
 		send(t, cells[0], topic, "lost", idempotent("lost"))
@@ -235,8 +235,8 @@ func TestShutdown(t *testing.T) {
 	cells := celltest.Start(t, 2)
 	create(t, cells[0], "t", nil)
 	spread(t, cells[0], "t")
-	poll := make(chan result[[]*client.Delivery])
-	go func() { poll <- tryReceive(t, cells[0], "t", group, client.ReceiveOptions{Wait: time.Minute}) }()
+	poll := make(chan result[[]*api.Delivery])
+	go func() { poll <- tryReceive(t, cells[0], "t", group, api.ReceiveOptions{Wait: time.Minute}) }()
 	check(t, cells[1].Shutdown())
 	cells[1].Start()
 	celltest.AwaitUp(t, cells, 2)
@@ -250,7 +250,7 @@ func TestOrderWaitsForDelayedMessages(t *testing.T) {
 	create(t, cells[0], "t", nil)
 	send(t, cells[0], "t", "first", keyed("k"), delayed(time.Hour))
 	move(t, cells[0], "t", 1)
-	ordered := client.Settings{"ordered": true}
+	ordered := api.Settings{"ordered": true}
 	get(cells[0].ChangeGroup(ctx, "t", group, ordered)).fails(t, "precondition")
 	get(cells[0].CreateGroup(ctx, "t", "new", wire.Start{At: "end"}, ordered)).fails(t, "precondition")
 	check(t, cells[0].AdvanceClock(ctx, time.Hour))
@@ -268,12 +268,12 @@ func TestStartAtTheEnd(t *testing.T) {
 	spread(t, cells[0], "t")
 	onePerCell(t, cells, "t")
 
-	equal(t, "a first receive", len(tryReceive(t, cells[0], "t", "latest", client.ReceiveOptions{Latest: true}).must(t)), 0)
+	equal(t, "a first receive", len(tryReceive(t, cells[0], "t", "latest", api.ReceiveOptions{Latest: true}).must(t)), 0)
 	get(cells[0].CreateGroup(ctx, "t", "created", wire.Start{At: "end"}, nil)).must(t)
 	get(cells[0].SeekGroup(ctx, "t", group, wire.Start{At: "end"})).must(t)
 	cells[2].Stop()
 	celltest.AwaitUp(t, cells[:2], 2)
-	equal(t, "with a cell down", len(tryReceive(t, cells[0], "t", "late", client.ReceiveOptions{Latest: true}).must(t)), 0)
+	equal(t, "with a cell down", len(tryReceive(t, cells[0], "t", "late", api.ReceiveOptions{Latest: true}).must(t)), 0)
 	cells[2].Start()
 	celltest.AwaitUp(t, cells, 3)
 

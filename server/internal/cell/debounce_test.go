@@ -15,7 +15,7 @@ func testDebounce(t *testing.T, cells []*celltest.Cell, topic string) {
 	edit := func(via int, warned bool, options ...option) string {
 		m := message("edit", options...)
 		m.Delay, m.DebounceKey = time.Hour, "document"
-		id, at, err := cells[via].Send(t.Context(), topic, m, client.Default)
+		id, at, err := cells[via].Send(t.Context(), topic, m, api.Default)
 		check(t, err)
 		equal(t, "the warning "+at.Warning, strings.Contains(at.Warning, "several cells"), warned)
 		return id
@@ -34,23 +34,23 @@ func testDebounce(t *testing.T, cells []*celltest.Cell, topic string) {
 
 // A message that the topic rejects makes its cell's part of the batch go again, after the other cell has stored its part.
 func testOvertaken(t *testing.T, cells []*celltest.Cell, topic string) {
-	get(cells[0].CreateTopic(t.Context(), topic, client.Settings{"messageBytesMax": 100})).must(t)
+	get(cells[0].CreateTopic(t.Context(), topic, api.Settings{"messageBytesMax": 100})).must(t)
 	spread(t, cells[0], topic)
 	var keyOf [3]string
 	for _, key := range numbered(30) {
 		keyOf[route.Placement{Open: []route.Cell{0, 1, 2}}.Hash(key)] = key
 	}
-	edit := func(cell int, series string) client.Message {
+	edit := func(cell int, series string) api.Message {
 		m := message("edit", keyed(keyOf[cell]), delayed(time.Hour))
 		m.DebounceKey, m.DebounceMaxWait = series, 2*time.Hour
 		return m
 	}
-	publish := func(batch ...client.Message) []client.SentMessage {
-		results, _, err := cells[0].SendBatch(t.Context(), topic, batch, client.Default)
+	publish := func(batch ...api.Message) []api.SentMessage {
+		results, _, err := cells[0].SendBatch(t.Context(), topic, batch, api.Default)
 		check(t, err)
 		return results
 	}
-	story := func(m client.SentMessage) wire.Story {
+	story := func(m api.SentMessage) wire.Story {
 		return get(cells[0].Story(t.Context(), topic, m.ID, false)).must(t)
 	}
 	waiting := publish(edit(1, "a"), edit(1, "b"), edit(2, "a"))

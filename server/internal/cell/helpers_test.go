@@ -43,7 +43,7 @@ func check(t testing.TB, err error) {
 }
 
 func codeOf(err error) string {
-	if e, ok := errors.AsType[*client.Error](err); ok {
+	if e, ok := errors.AsType[*api.Error](err); ok {
 		return e.Code
 	}
 	return fmt.Sprint(err)
@@ -68,16 +68,16 @@ func sameItems(t testing.TB, what string, got, want []string) {
 	equal(t, what, strings.Join(slices.Sorted(slices.Values(got)), " "), strings.Join(slices.Sorted(slices.Values(want)), " "))
 }
 
-type option func(*client.Message)
+type option func(*api.Message)
 
-func idempotent(key string) option { return func(m *client.Message) { m.Key = key } }
+func idempotent(key string) option { return func(m *api.Message) { m.Key = key } }
 func keyed(key string) option {
-	return func(m *client.Message) { m.Header = http.Header{wire.HeaderKey: {key}} }
+	return func(m *api.Message) { m.Header = http.Header{wire.HeaderKey: {key}} }
 }
-func delayed(d time.Duration) option { return func(m *client.Message) { m.Delay = d } }
+func delayed(d time.Duration) option { return func(m *api.Message) { m.Delay = d } }
 
-func message(body string, options ...option) client.Message {
-	m := client.Message{Body: []byte(body), ContentType: "text/plain"}
+func message(body string, options ...option) api.Message {
+	m := api.Message{Body: []byte(body), ContentType: "text/plain"}
 	for _, o := range options {
 		o(&m)
 	}
@@ -85,7 +85,7 @@ func message(body string, options ...option) client.Message {
 }
 
 func trySend(t testing.TB, c *celltest.Cell, topic, body string, options ...option) result[string] {
-	id, _, err := c.Send(t.Context(), topic, message(body, options...), client.Default)
+	id, _, err := c.Send(t.Context(), topic, message(body, options...), api.Default)
 	return get(id, err)
 }
 
@@ -94,29 +94,29 @@ func send(t testing.TB, c *celltest.Cell, topic, body string, options ...option)
 	return trySend(t, c, topic, body, options...).must(t)
 }
 
-func tryReceive(t testing.TB, c *celltest.Cell, topic, group string, o client.ReceiveOptions) result[[]*client.Delivery] {
+func tryReceive(t testing.TB, c *celltest.Cell, topic, group string, o api.ReceiveOptions) result[[]*api.Delivery] {
 	if o.Visibility == 0 {
 		o.Visibility = time.Minute
 	}
 	ds, err := c.Receive(t.Context(), topic, group, o)
 	if err != nil {
-		return get[[]*client.Delivery](nil, err)
+		return get[[]*api.Delivery](nil, err)
 	}
 	return get(ds.All())
 }
 
 // leaseAll receives until the group is empty.
-func leaseAll(t testing.TB, c *celltest.Cell, topic, group string) (all []*client.Delivery) {
+func leaseAll(t testing.TB, c *celltest.Cell, topic, group string) (all []*api.Delivery) {
 	t.Helper()
 	for {
-		ds := tryReceive(t, c, topic, group, client.ReceiveOptions{Max: 10}).must(t)
+		ds := tryReceive(t, c, topic, group, api.ReceiveOptions{Max: 10}).must(t)
 		if all = append(all, ds...); len(ds) == 0 {
 			return all
 		}
 	}
 }
 
-func bodies(ds []*client.Delivery) (all []string) {
+func bodies(ds []*api.Delivery) (all []string) {
 	for _, d := range ds {
 		all = append(all, string(d.Body))
 	}
@@ -140,7 +140,7 @@ func consume(t testing.TB, c *celltest.Cell, topic, group string) (all []string)
 	}
 }
 
-func create(t testing.TB, c *celltest.Cell, topic string, settings client.Settings) {
+func create(t testing.TB, c *celltest.Cell, topic string, settings api.Settings) {
 	t.Helper()
 	get(c.CreateGroup(t.Context(), topic, group, wire.Start{}, settings)).must(t)
 }

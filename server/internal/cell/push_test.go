@@ -60,7 +60,7 @@ func (e *pushEndpoint) handle(c *celltest.Cell, w http.ResponseWriter, r *http.R
 		return err
 	}
 	if receipt == "" {
-		d, err := c.ReceiveID(r.Context(), topic, group, r.Header.Get("ce-vqsmessageid"), client.ReceiveOptions{Visibility: time.Minute})
+		d, err := c.ReceiveID(r.Context(), topic, group, r.Header.Get("ce-vqsmessageid"), api.ReceiveOptions{Visibility: time.Minute})
 		if err != nil {
 			return err
 		}
@@ -137,8 +137,8 @@ func testPushFromRoutedTopics(t *testing.T, cells []*celltest.Cell, name string)
 		}
 		move(t, cells[0], moved, 2)
 		spread(t, cells[0], wide)
-		send(t, cells[0], moved, "moved", func(m *client.Message) { m.Deployment = prefix })
-		sent := onePerCell(t, cells, wide, func(m *client.Message) { m.Deployment = prefix })
+		send(t, cells[0], moved, "moved", func(m *api.Message) { m.Deployment = prefix })
+		sent := onePerCell(t, cells, wide, func(m *api.Message) { m.Deployment = prefix })
 		equal(t, "stored", stored(t, cells[0], wide), [3]uint64{1, 1, 1})
 
 		e := newPushEndpoint(t, cells, nil)
@@ -232,10 +232,10 @@ func testPushSettings(t *testing.T, cells []*celltest.Cell, topic string) {
 	move(t, cells[0], topic, 1)
 	onePerCell(t, cells, topic)
 	id := newPushEndpoint(t, cells, nil).subscribe(cells[2], wire.Subscription{Topic: topic, Paused: true, MaxConcurrency: new(int64(1))})
-	equal(t, "leased under the limit", len(tryReceive(t, cells[1], topic, group, client.ReceiveOptions{Max: 10}).must(t)), 1)
+	equal(t, "leased under the limit", len(tryReceive(t, cells[1], topic, group, api.ReceiveOptions{Max: 10}).must(t)), 1)
 	check(t, cells[2].DeleteSubscription(t.Context(), id))
 	celltest.Await(t, func() error {
-		ds := tryReceive(t, cells[1], topic, group, client.ReceiveOptions{Max: 10})
+		ds := tryReceive(t, cells[1], topic, group, api.ReceiveOptions{Max: 10})
 		if ds.err == nil {
 			equal(t, "leased without the limit", len(ds.value), 2)
 		}
@@ -249,7 +249,7 @@ func testNewLimit(t *testing.T, cells []*celltest.Cell, topic string) {
 	spread(t, cells[0], topic)
 	leased := func() (n int) {
 		for _, c := range cells {
-			n += len(tryReceive(t, c, topic, group, client.ReceiveOptions{Max: 10}).value)
+			n += len(tryReceive(t, c, topic, group, api.ReceiveOptions{Max: 10}).value)
 		}
 		return n
 	}
@@ -266,7 +266,7 @@ func testPushOrdered(t *testing.T, cells []*celltest.Cell, topic string) {
 	for _, pattern := range []string{topic, topic + "*"} {
 		s := wire.Subscription{Topic: pattern, ConsumerGroup: group, URL: newPushEndpoint(t, cells, nil).url, Ordered: true}
 		_, err := cells[1].CreateSubscription(t.Context(), s, true)
-		if e, ok := errors.AsType[*client.Error](err); !ok || e.Status != http.StatusPreconditionFailed {
+		if e, ok := errors.AsType[*api.Error](err); !ok || e.Status != http.StatusPreconditionFailed {
 			t.Fatalf("an ordered subscription to %s: %v", pattern, err)
 		}
 	}

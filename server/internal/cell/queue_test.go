@@ -41,14 +41,14 @@ func testMove(t *testing.T, cells []*celltest.Cell, topic string) {
 	check(t, cells[1].Extend(t.Context(), topic, group, lease.Receipt, time.Minute))
 	check(t, cells[1].Acknowledge(t.Context(), topic, group, lease.Receipt))
 	for _, id := range []string{old, fresh} {
-		d := get(cells[2].ReceiveID(t.Context(), topic, "by-id", id, client.ReceiveOptions{Visibility: time.Minute})).must(t)
+		d := get(cells[2].ReceiveID(t.Context(), topic, "by-id", id, api.ReceiveOptions{Visibility: time.Minute})).must(t)
 		equal(t, "ID", d.ID, id)
 		check(t, cells[0].Acknowledge(t.Context(), topic, "by-id", d.Receipt))
 		equal(t, "verified", *get(cells[2].Story(t.Context(), topic, id, true)).must(t).Verified, true)
 	}
 	sameItems(t, "the rest", consume(t, cells[2], topic, group), []string{"old", "new"})
 	sameItems(t, "a replay", consume(t, cells[1], topic, "replay"), []string{"leased", "old", "new"})
-	equal(t, "a group at the end", len(tryReceive(t, cells[2], topic, "latest", client.ReceiveOptions{Latest: true}).must(t)), 0)
+	equal(t, "a group at the end", len(tryReceive(t, cells[2], topic, "latest", api.ReceiveOptions{Latest: true}).must(t)), 0)
 	send(t, cells[0], topic, "last")
 	sameItems(t, "a group at the end", consume(t, cells[0], topic, "latest"), []string{"last"})
 }
@@ -60,7 +60,7 @@ func testSpread(t *testing.T, cells []*celltest.Cell, topic string) {
 	equal(t, "messages without a key stay in their cell", stored(t, cells[0], topic), [3]uint64{1, 1, 1})
 	equal(t, "stored", get(cells[1].Topic(t.Context(), topic)).must(t).Stored, 3)
 	equal(t, "ready", get(cells[2].Group(t.Context(), topic, group)).must(t).Ready, 3)
-	sameItems(t, "peek", bodies(tryReceive(t, cells[1], topic, group, client.ReceiveOptions{Max: 10, Peek: true}).must(t)), sent)
+	sameItems(t, "peek", bodies(tryReceive(t, cells[1], topic, group, api.ReceiveOptions{Max: 10, Peek: true}).must(t)), sent)
 	sameItems(t, "received", consume(t, cells[1], topic, group), sent)
 	equal(t, "acknowledged", get(cells[0].Group(t.Context(), topic, group)).must(t).Acknowledged, 3)
 }
@@ -120,16 +120,16 @@ func testRacingKeys(t *testing.T, cells []*celltest.Cell, topic string) {
 }
 
 func testBatch(t *testing.T, cells []*celltest.Cell, topic string) {
-	get(cells[0].CreateTopic(t.Context(), topic, client.Settings{"messageBytesMax": 100})).must(t)
+	get(cells[0].CreateTopic(t.Context(), topic, api.Settings{"messageBytesMax": 100})).must(t)
 	send(t, cells[0], topic, "m0", idempotent("m0"))
 	spread(t, cells[0], topic)
-	var batch []client.Message
+	var batch []api.Message
 	for _, body := range numbered(30) {
 		batch = append(batch, message(body, idempotent(body)))
 	}
 	batch = slices.Insert(batch, 7, message(strings.Repeat("x", 101), idempotent("too large")))
 	for range 2 {
-		results, _, err := cells[1].SendBatch(t.Context(), topic, batch, client.Default)
+		results, _, err := cells[1].SendBatch(t.Context(), topic, batch, api.Default)
 		check(t, err)
 		for i, r := range results {
 			if i == 7 {
@@ -160,7 +160,7 @@ func testLarge(t *testing.T, cells []*celltest.Cell, topic string) {
 }
 
 func testOrder(t *testing.T, cells []*celltest.Cell, topic string) {
-	create(t, cells[0], topic, client.Settings{"ordered": true})
+	create(t, cells[0], topic, api.Settings{"ordered": true})
 	send(t, cells[0], topic, "before", keyed("a"))
 	get(cells[1].SpreadTopic(t.Context(), topic)).fails(t, "precondition")
 	send(t, cells[1], topic, "after the refusal", keyed("a"))
@@ -173,8 +173,8 @@ func testOrder(t *testing.T, cells []*celltest.Cell, topic string) {
 	}
 	equal(t, "leases", len(leaseAll(t, cells[1], topic, group)), keys)
 	get(cells[0].SeekGroup(t.Context(), topic, group, wire.Start{At: "beginning"})).fails(t, "precondition")
-	get(cells[0].CreateGroup(t.Context(), topic, "replay", wire.Start{}, client.Settings{"ordered": true})).fails(t, "precondition")
-	get(cells[0].CreateGroup(t.Context(), topic, "new", wire.Start{At: "end"}, client.Settings{"ordered": true})).must(t)
+	get(cells[0].CreateGroup(t.Context(), topic, "replay", wire.Start{}, api.Settings{"ordered": true})).fails(t, "precondition")
+	get(cells[0].CreateGroup(t.Context(), topic, "new", wire.Start{At: "end"}, api.Settings{"ordered": true})).must(t)
 	for i := range each {
 		send(t, cells[i%3], topic, fmt.Sprint("m", i), keyed("z"))
 	}
@@ -184,9 +184,9 @@ func testOrder(t *testing.T, cells []*celltest.Cell, topic string) {
 func testLongPoll(t *testing.T, cells []*celltest.Cell, topic string) {
 	create(t, cells[0], topic, nil)
 	const pollers = 6
-	polls := make(chan result[[]*client.Delivery], pollers)
+	polls := make(chan result[[]*api.Delivery], pollers)
 	for range pollers {
-		go func() { polls <- tryReceive(t, cells[0], topic, group, client.ReceiveOptions{Wait: time.Minute}) }()
+		go func() { polls <- tryReceive(t, cells[0], topic, group, api.ReceiveOptions{Wait: time.Minute}) }()
 	}
 	spread(t, cells[0], topic)
 	var senders sync.WaitGroup
@@ -213,7 +213,7 @@ func testStarvation(t *testing.T, cells []*celltest.Cell, topic string) {
 	send(t, cells[2], topic, "far")
 	celltest.Await(t, func() error {
 		send(t, cells[0], topic, "own")
-		if got := bodies(tryReceive(t, cells[0], topic, group, client.ReceiveOptions{}).must(t)); got[0] != "far" {
+		if got := bodies(tryReceive(t, cells[0], topic, group, api.ReceiveOptions{}).must(t)); got[0] != "far" {
 			return fmt.Errorf("got only %v", got)
 		}
 		return nil
@@ -222,21 +222,21 @@ func testStarvation(t *testing.T, cells []*celltest.Cell, topic string) {
 
 func testConcurrency(t *testing.T, cells []*celltest.Cell, topic string) {
 	const limit, total = 2, 30
-	create(t, cells[0], topic, client.Settings{"maxConcurrency": limit})
+	create(t, cells[0], topic, api.Settings{"maxConcurrency": limit})
 	spread(t, cells[0], topic)
 	for range total / 3 {
 		onePerCell(t, cells, topic)
 	}
 	// A receive's own limit counts the leases of all cells too.
-	equal(t, "leases", len(tryReceive(t, cells[1], topic, "asked", client.ReceiveOptions{Max: 10, MaxConcurrency: 3}).must(t)), 3)
-	tryReceive(t, cells[2], topic, "asked", client.ReceiveOptions{MaxConcurrency: 3}).fails(t, "concurrency_limit")
+	equal(t, "leases", len(tryReceive(t, cells[1], topic, "asked", api.ReceiveOptions{Max: 10, MaxConcurrency: 3}).must(t)), 3)
+	tryReceive(t, cells[2], topic, "asked", api.ReceiveOptions{MaxConcurrency: 3}).fails(t, "concurrency_limit")
 
 	var held, done atomic.Int64
 	var consumers sync.WaitGroup
 	for i := range 6 {
 		consumers.Go(func() {
 			for c := cells[i%3]; done.Load() < total && !t.Failed(); {
-				r := tryReceive(t, c, topic, group, client.ReceiveOptions{Wait: time.Second})
+				r := tryReceive(t, c, topic, group, api.ReceiveOptions{Wait: time.Second})
 				if r.err != nil && codeOf(r.err) != "concurrency_limit" {
 					t.Error(r.err)
 				}
@@ -258,7 +258,7 @@ func testConcurrency(t *testing.T, cells []*celltest.Cell, topic string) {
 }
 
 func testRate(t *testing.T, cells []*celltest.Cell, topic string) {
-	create(t, cells[0], topic, client.Settings{"rate": "1/d", "burst": 4})
+	create(t, cells[0], topic, api.Settings{"rate": "1/d", "burst": 4})
 	spread(t, cells[0], topic)
 	for range 3 {
 		onePerCell(t, cells, topic)
@@ -273,11 +273,11 @@ func testRate(t *testing.T, cells []*celltest.Cell, topic string) {
 
 func testManagement(t *testing.T, cells []*celltest.Cell, topic string) {
 	ctx := t.Context()
-	create(t, cells[2], topic, client.Settings{"paused": true})
+	create(t, cells[2], topic, api.Settings{"paused": true})
 	spread(t, cells[0], topic)
 	sent := onePerCell(t, cells, topic)
 	equal(t, "a paused group", len(leaseAll(t, cells[1], topic, group)), 0)
-	get(cells[1].ChangeGroup(ctx, topic, group, client.Settings{"paused": false})).must(t)
+	get(cells[1].ChangeGroup(ctx, topic, group, api.Settings{"paused": false})).must(t)
 	sameItems(t, "resumed", consume(t, cells[2], topic, group), sent)
 	get(cells[2].SeekGroup(ctx, topic, group, wire.Start{At: "beginning"})).must(t)
 	sameItems(t, "after a seek", consume(t, cells[0], topic, group), sent)
@@ -292,7 +292,7 @@ func testManagement(t *testing.T, cells []*celltest.Cell, topic string) {
 
 func testDeadLetters(t *testing.T, cells []*celltest.Cell, topic string) {
 	ctx := t.Context()
-	create(t, cells[0], topic, client.Settings{"maxDeliveries": 1, "park": true})
+	create(t, cells[0], topic, api.Settings{"maxDeliveries": 1, "park": true})
 	spread(t, cells[0], topic)
 	sent := onePerCell(t, cells, topic)
 	ids := map[string]string{}
@@ -302,7 +302,7 @@ func testDeadLetters(t *testing.T, cells []*celltest.Cell, topic string) {
 	}
 	var listed []string
 	for from, more := uint64(0), true; more; more = from != 0 {
-		page := get(cells[2].Parked(ctx, topic, group, "", client.BrowseOptions{From: from})).must(t)
+		page := get(cells[2].Parked(ctx, topic, group, "", api.BrowseOptions{From: from})).must(t)
 		for _, m := range page.Messages {
 			listed = append(listed, string(m.Body))
 		}
@@ -339,7 +339,7 @@ func testLists(t *testing.T, cells []*celltest.Cell, topic string) {
 	var id string
 	for state, want := range map[string][]string{"": visible, "delayed": later} {
 		var got []string
-		for o := (client.BrowseOptions{State: state, Limit: 1}); ; {
+		for o := (api.BrowseOptions{State: state, Limit: 1}); ; {
 			page := get(cells[1].Find(ctx, topic, o)).must(t)
 			for _, m := range page.Messages {
 				if got = append(got, string(m.Body)); state == "delayed" {
@@ -394,7 +394,7 @@ func testRefusals(t *testing.T, cells []*celltest.Cell, topic string) {
 	get(cells[1].MoveTopic(ctx, topic, -1)).fails(t, "invalid_body")
 	get(cells[1].DrainCell(ctx, 0)).fails(t, "precondition")
 	get(cells[1].DrainCell(ctx, 7)).fails(t, "not_found")
-	get(cells[1].SetBalancer(ctx, client.Settings{"cpu": 2})).fails(t, "invalid_body")
+	get(cells[1].SetBalancer(ctx, api.Settings{"cpu": 2})).fails(t, "invalid_body")
 	get(cells[1].JoinCell(ctx, "tercet-cell-x")).fails(t, "invalid_body")
 	equal(t, "pinned", get(cells[2].PinTopic(ctx, topic)).must(t).Pinned, true)
 	send(t, cells[1], topic, "pinned")

@@ -47,7 +47,7 @@ func TestRestoredCellCatchesUp(t *testing.T) {
 	spread(t, cells[0], "t")
 	sent := onePerCell(t, cells, "t")
 	restore := save(t, cells, cells[1])
-	get(cells[0].CreateGroup(ctx, "t", "paused", wire.Start{}, client.Settings{"paused": true})).must(t)
+	get(cells[0].CreateGroup(ctx, "t", "paused", wire.Start{}, api.Settings{"paused": true})).must(t)
 	move(t, cells[0], "t", 0)
 
 	restore()
@@ -119,7 +119,7 @@ func TestRestoredRootKeepsNewerSettingsWhenItRemovesALostCell(t *testing.T) {
 	create(t, cells[0], "t", nil)
 	spread(t, cells[0], "t")
 	restore := save(t, cells, cells[0])
-	create(t, cells[0], "t", client.Settings{"paused": true})
+	create(t, cells[0], "t", api.Settings{"paused": true})
 
 	cells[1].Stop()
 	cells[2].Stop()

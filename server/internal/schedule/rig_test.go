@@ -15,13 +15,13 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"go.uber.org/goleak"
 
-	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/backup"
 	"tercet.dev/tercet/server/wire"
 )
@@ -65,7 +65,7 @@ type rig struct {
 	node *hooked
 	s    *Scheduler
 	url  string
-	*client.Client
+	*api.Client
 }
 
 // newRig returns a rig of one node at the start of the test day. Its scheduler is not running.
@@ -85,14 +85,14 @@ func rigOf(t testing.TB, node *raft.Node) *rig {
 }
 
 // serve starts another HTTP server for the rig.
-func (r *rig) serve(o server.Options, token string) (string, *client.Client) {
+func (r *rig) serve(o server.Options, token string) (string, *api.Client) {
 	r.t.Helper()
 	o.Backend, o.VirtualClock, o.Limits.RequestTimeout = r.node.Node, true, patience
 	o.Extensions = append(o.Extensions, r.s.Extension(), backup.Extension(r.node.Node))
 	srv, err := server.New(o)
 	r.check(err)
 	web := httptest.NewServer(srv)
-	c, err := client.New(client.Options{Servers: []string{web.URL}, Token: token, Patience: patience})
+	c, err := api.New(api.Options{Servers: []string{web.URL}, Token: token, Patience: patience})
 	r.check(err)
 	r.t.Cleanup(func() {
 		c.Close()

@@ -68,7 +68,7 @@ func TestChanges(t *testing.T) {
 	r.put("manual", wire.ScheduleSpec{Paused: new(true), DeploymentID: "dpl_1", RetentionSeconds: int64(month.Seconds())})
 	run, err := r.RunSchedule(ctx, "manual")
 	r.check(err)
-	m, err := r.ReceiveID(ctx, "manual", "g", run.MessageID, client.ReceiveOptions{Visibility: time.Minute, Deployment: "dpl_1"})
+	m, err := r.ReceiveID(ctx, "manual", "g", run.MessageID, api.ReceiveOptions{Visibility: time.Minute, Deployment: "dpl_1"})
 	if err != nil || m.Header.Get(wire.HeaderScheduleManual) != "true" || m.ExpiresAt.Sub(m.Timestamp) != month {
 		t.Errorf("a manual run: %+v, %v", m, err)
 	}

@@ -18,7 +18,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
-	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -26,6 +25,7 @@ import (
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/backup"
 	"tercet.dev/tercet/server/push"
 	"tercet.dev/tercet/server/wire"
@@ -58,7 +58,7 @@ func TestConsumersSeeEachTick(t *testing.T) {
 	r.check(c.AdvanceClock(t.Context(), 3*time.Hour))
 	r.expect("jobs", "01 02 03")
 
-	batch, err := r.Receive(t.Context(), "jobs", "poll", client.ReceiveOptions{Max: 10, Visibility: time.Minute})
+	batch, err := r.Receive(t.Context(), "jobs", "poll", api.ReceiveOptions{Max: 10, Visibility: time.Minute})
 	r.check(err)
 	polled, err := batch.All()
 	if err != nil || len(polled) != 3 {
@@ -357,7 +357,7 @@ func (r *rig) publishBusily() (stop func() time.Duration) {
 	running.Go(func() {
 		for !stopped.Load() {
 			start := time.Now()
-			if _, _, err := r.Send(context.Background(), "busy", client.Message{Body: make([]byte, 1024)}, client.Default); err != nil {
+			if _, _, err := r.Send(context.Background(), "busy", api.Message{Body: make([]byte, 1024)}, api.Default); err != nil {
 				r.t.Error(err)
 				return
 			}

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	api "tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/test/harness"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	api "tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/api"
 )
 
 // debounce publishes n messages with that many keys before a restart, and a million after it.

@@ -14,7 +14,7 @@ import (
 
 	"tercet.dev/tercet/internal/sys/sockbuf"
 	"tercet.dev/tercet/internal/testing/resptest"
-	api "tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/test/harness"
 )
 

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/limits"
-	api "tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/api"
 )
 
 func TestRescheduledMessages(t *testing.T) {

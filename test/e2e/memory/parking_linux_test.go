@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	api "tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
 )

@@ -20,7 +20,7 @@ type createdSet struct {
 }
 
 // createSet backs up every cell from its own nodes.
-func (c *creator) createSet(ctx context.Context, cl *client.Client, cells []wire.Cell) error {
+func (c *creator) createSet(ctx context.Context, cl *api.Client, cells []wire.Cell) error {
 	preferPreviousNodes(ctx, c.store, cells)
 	clients := cl.CellClients(ctx, cells)
 	var in backup.Installation
@@ -31,7 +31,7 @@ func (c *creator) createSet(ctx context.Context, cl *client.Client, cells []wire
 	in.Create = func(ctx context.Context, id int) (*backup.Manifest, error) {
 		i := slices.Index(in.Cells, id)
 		o := c.options
-		o.Cell, o.CheckCluster = &id, func(clusterID string) error { return client.CheckCell(cells[i], clusterID) }
+		o.Cell, o.CheckCluster = &id, func(clusterID string) error { return api.CheckCell(cells[i], clusterID) }
 		result, err := c.createOne(ctx, clients[i], o)
 		if err != nil {
 			return nil, err

@@ -48,7 +48,7 @@ With cells, it backs up each cell from that cell's own nodes, and then writes a 
 			}
 			return nil
 		},
-		RunE: a.WithClient(&conn, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&conn, func(ctx context.Context, cl *api.Client, args []string) error {
 			s, err := a.open(ctx, args[0])
 			if err != nil {
 				return err
@@ -78,7 +78,7 @@ type creator struct {
 	rate    int64
 }
 
-func (c *creator) create(ctx context.Context, cl *client.Client) error {
+func (c *creator) create(ctx context.Context, cl *api.Client) error {
 	all, err := cl.Cells(ctx)
 	if err != nil {
 		return err
@@ -98,7 +98,7 @@ func (c *creator) create(ctx context.Context, cl *client.Client) error {
 }
 
 // createOne backs up one cluster, and records the backup in it.
-func (c *creator) createOne(ctx context.Context, cl *client.Client, o backup.CreateOptions) (backup.Result, error) {
+func (c *creator) createOne(ctx context.Context, cl *api.Client, o backup.CreateOptions) (backup.Result, error) {
 	transfer, readBack := newBar(c.App, "backing up"), newBar(c.App, "reading back")
 	o.Transfer = transfer.update
 	o.ReadBack = func(done, total int64) {
@@ -121,7 +121,7 @@ func (c *creator) createOne(ctx context.Context, cl *client.Client, o backup.Cre
 	if !r.Checked {
 		c.Note("node %s runs tercet %s, which does not check its data for a backup", r.Node, r.Version)
 	}
-	err = cl.RecordBackup(ctx, client.BackupRecord{
+	err = cl.RecordBackup(ctx, api.BackupRecord{
 		ID: r.ID(), Created: r.Created, ClusterID: r.Cluster, Node: r.Node, Bytes: r.Size(), Encrypted: r.Encryption != nil, Destination: c.store.Path(""),
 	})
 	if err != nil {

@@ -19,7 +19,7 @@ const lockPauseMin, lockPauseMax = 2 * time.Second, time.Minute
 
 // createUnlessRecent locks the destination exclusively. A second backup would find the preferred node busy, and copy
 // everything from another. It waits for the lock, whose holder may die or be working for another cluster.
-func (c *creator) createUnlessRecent(ctx context.Context, cl *client.Client, age time.Duration) error {
+func (c *creator) createUnlessRecent(ctx context.Context, cl *api.Client, age time.Duration) error {
 	status, err := cl.Cluster(ctx)
 	if err != nil {
 		return err

@@ -15,7 +15,7 @@ const completionTimeout = 2 * time.Second
 
 // CompleteFromCluster returns what list finds at the cluster that cmd would call. It never prints an error: that would land in
 // the middle of the user's command line.
-func (a *App) CompleteFromCluster(cmd *cobra.Command, list func(context.Context, *client.Client) []string) []string {
+func (a *App) CompleteFromCluster(cmd *cobra.Command, list func(context.Context, *api.Client) []string) []string {
 	if a.prepare(cmd) != nil {
 		return nil
 	}

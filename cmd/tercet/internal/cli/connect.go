@@ -109,7 +109,7 @@ func (c *Connection) tls() (*tls.Config, error) {
 	return cfg, nil
 }
 
-func (c *Connection) open(a *App) (*client.Client, error) {
+func (c *Connection) open(a *App) (*api.Client, error) {
 	if err := c.applyContext(a); err != nil {
 		return nil, err
 	}
@@ -121,7 +121,7 @@ func (c *Connection) open(a *App) (*client.Client, error) {
 type Credentials struct{ TokenFile, CA, Cert, Key string }
 
 // OpenOther returns a client of a second cluster, for use inside WithClient. Credentials that own leaves empty are those of c.
-func (c *Connection) OpenOther(a *App, servers []string, own Credentials) (*client.Client, error) {
+func (c *Connection) OpenOther(a *App, servers []string, own Credentials) (*api.Client, error) {
 	other := *c
 	other.servers, other.ca = servers, cmp.Or(own.CA, c.ca)
 	if own.TokenFile != "" {
@@ -139,7 +139,7 @@ func (c *Connection) OpenOther(a *App, servers []string, own Credentials) (*clie
 
 // Connect returns a client that ignores the contexts and the environment, and makes its cluster the target of printed
 // commands. ca may be empty.
-func (a *App) Connect(servers []string, tokenFile, ca string) (*client.Client, error) {
+func (a *App) Connect(servers []string, tokenFile, ca string) (*api.Client, error) {
 	flags := []string{"--token-file", tokenFile}
 	if ca != "" {
 		flags = append(flags, "--ca", ca)
@@ -149,13 +149,13 @@ func (a *App) Connect(servers []string, tokenFile, ca string) (*client.Client, e
 }
 
 // ConnectAside is Connect for a further client, whose flags the hints of errors do not show.
-func (a *App) ConnectAside(servers []string, tokenFile, ca string) (*client.Client, error) {
+func (a *App) ConnectAside(servers []string, tokenFile, ca string) (*api.Client, error) {
 	c := Connection{servers: servers, Timeout: defaultTimeout, tokenFile: tokenFile, contextToken: true, ca: ca}
 	return c.newClient(a, "URL")
 }
 
 // newClient builds the client. serversName is what the command line calls the servers.
-func (c *Connection) newClient(a *App, serversName string) (*client.Client, error) {
+func (c *Connection) newClient(a *App, serversName string) (*api.Client, error) {
 	if c.Timeout < 0 {
 		return nil, usageError{fmt.Errorf("--timeout %s: must not be negative", c.Timeout)}
 	}
@@ -180,7 +180,7 @@ func (c *Connection) newClient(a *App, serversName string) (*client.Client, erro
 	if a.InImage() && slices.Equal(c.servers, localServers) {
 		c.servers = append([]string{imageServer}, localServers...)
 	}
-	cl, err := client.New(client.Options{
+	cl, err := api.New(api.Options{
 		Servers: c.servers, Region: c.region, Failover: c.failover, UserAgent: "tercet/" + a.Version, Patience: patience, Token: token, TLS: secured,
 		Warn:    func(text string) { a.Note("warning: %s", text) },
 		Waiting: func(why error) { a.Note("%v; trying again for %s", why, c.Timeout) },
@@ -243,7 +243,7 @@ func (a *App) ReadAll(ctx context.Context, most int64) ([]byte, error) {
 }
 
 // WithClient wraps what a client command does: it gets a client, and a context that ends with a signal.
-func (a *App) WithClient(c *Connection, f func(ctx context.Context, cl *client.Client, args []string) error) func(*cobra.Command, []string) error {
+func (a *App) WithClient(c *Connection, f func(ctx context.Context, cl *api.Client, args []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		cl, err := c.open(a)
 		if err != nil {

@@ -26,7 +26,7 @@ func (c *Connection) contextNote(name string, all *Contexts) string {
 // hintAtContext sets the hint of a request that failed for lack of the CA or the token of the context that --server deselected.
 // Only the user knows whether that server belongs to the context's cluster.
 func (c *Connection) hintAtContext(a *App, failure error) {
-	answer, ok := errors.AsType[*client.Error](failure)
+	answer, ok := errors.AsType[*api.Error](failure)
 	if !ok || !c.deselectsContext() {
 		return
 	}

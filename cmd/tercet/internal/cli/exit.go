@@ -54,7 +54,7 @@ func ExitCode(err error) int {
 	var (
 		usage  usageError
 		coded  codedError
-		answer *client.Error
+		answer *api.Error
 		known  *errs.Error
 		dial   *net.OpError
 	)
@@ -106,7 +106,7 @@ func exitOfStatus(status int) int {
 
 // exitOfAnswer maps what a request ended with. The outcome comes first: whether something may have happened is what
 // a script has to know above all.
-func exitOfAnswer(e *client.Error) int {
+func exitOfAnswer(e *api.Error) int {
 	switch {
 	case e.Outcome == errs.Unknown:
 		return ExitOutcomeUnknown
@@ -127,7 +127,7 @@ func isCobraUsage(err error) bool {
 // Describe is what a person reads: the error, and the way out where there is one.
 func Describe(err error) string {
 	text, hint := err.Error(), ""
-	var answer *client.Error
+	var answer *api.Error
 	var known *errs.Error
 	switch {
 	case errors.As(err, &answer):

@@ -8,7 +8,7 @@ func (c *Connection) PreferWorkerURL(getenv func(string) (string, bool)) {
 	value, set := getenv("TERCET_URL")
 	if set && c.context == "" && !c.onCommandLine("server") {
 		nodes, _ := getenv("TERCET_NODES")
-		c.servers = client.ServersOf(value, nodes)
+		c.servers = api.ServersOf(value, nodes)
 		c.serversVariable = "TERCET_URL"
 		c.flags.Lookup("server").Changed = true
 	}

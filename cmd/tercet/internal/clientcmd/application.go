@@ -80,7 +80,7 @@ func (p *planner) checkApplication(ctx context.Context) error {
 		return nil
 	}
 	err := p.cl.RecordApplication(ctx, p.application, true)
-	refusal, refused := errors.AsType[*client.Error](err)
+	refusal, refused := errors.AsType[*api.Error](err)
 	switch {
 	case err == nil:
 		return nil
@@ -115,7 +115,7 @@ no current deployment has. Those in a polling group stay, with a warning. See do
 			tercet subscription hand-over dpl_1
 			tercet subscription hand-over dpl_1 -o json | jq .redriven
 			tercet subscription hand-over dpl_1 && tercet subscription drain dpl_1 --wait 1h && stop-old-deployment`, cobra.ExactArgs(1), nil,
-		func(ctx context.Context, cl *client.Client, args []string) error {
+		func(ctx context.Context, cl *api.Client, args []string) error {
 			if dryRun {
 				plan, err := cl.PlanHandOver(ctx, application, args[0])
 				if err != nil {

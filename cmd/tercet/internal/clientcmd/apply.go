@@ -336,7 +336,7 @@ type Applied struct {
 
 // ApplySubscriptions makes the cluster's subscriptions fit: those given are created or changed, and those of
 // the same source that are not given are deleted. tell is called for each.
-func ApplySubscriptions(ctx context.Context, cl *client.Client, source string, subs []wire.Subscription, tell func(Applied) error) error {
+func ApplySubscriptions(ctx context.Context, cl *api.Client, source string, subs []wire.Subscription, tell func(Applied) error) error {
 	// Check all first: a mistake in the last one should not leave half of them.
 	for _, s := range subs {
 		if _, err := cl.CreateSubscription(ctx, s, true); err != nil {
@@ -413,7 +413,7 @@ docs/manifests.md describes the format.`,
 			tercet apply -f subscriptions.yaml --prune --dry-run
 			generate | tercet apply -f -`),
 		Args: cobra.NoArgs,
-		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, _ []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *api.Client, _ []string) error {
 			want, err := readManifest(file, prune, a.In, a.Getenv, a.Note)
 			if err != nil {
 				return cli.Usage(err)

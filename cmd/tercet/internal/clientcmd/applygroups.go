@@ -123,7 +123,7 @@ func (p *planner) countFinished(ctx context.Context, c *settingsChange, other *w
 		}
 		return slices.Contains(c.group.ExcludeDeployments, m.DeploymentID)
 	}
-	o := client.BrowseOptions{Group: other.Name, State: "acknowledged", Limit: planPageSize, NoBody: true}
+	o := api.BrowseOptions{Group: other.Name, State: "acknowledged", Limit: planPageSize, NoBody: true}
 	for {
 		page, err := p.cl.Find(ctx, c.Topic, o)
 		// A group from 0.8.0 or earlier also lists the messages before its start as acknowledged.

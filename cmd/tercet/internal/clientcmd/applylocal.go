@@ -61,7 +61,7 @@ func ReadLocalManifest(file string, getenv func(string) (string, bool), warn war
 }
 
 // Apply makes the changes, deletes the schedules that an earlier version of the file had, and notes each change.
-func (m *LocalManifest) Apply(ctx context.Context, cl *client.Client, note warnFunc) error {
+func (m *LocalManifest) Apply(ctx context.Context, cl *api.Client, note warnFunc) error {
 	p := planner{desired: m.want, cl: cl, prune: true, takeOver: true, warn: note}
 	schedules, err := p.plan(ctx)
 	if err != nil {

@@ -24,7 +24,7 @@ const DevSource = "dev"
 // A planner checks a whole manifest against the cluster before `tercet apply` changes anything.
 type planner struct {
 	desired
-	cl              *client.Client
+	cl              *api.Client
 	prune, takeOver bool
 	warn            warnFunc
 	// earlyGroups are created before any subscription. Their topics drop a message as soon as the
@@ -146,7 +146,7 @@ func (p *planner) planNewGroups(ctx context.Context, s *wire.Subscription, item 
 
 // dropsAfter returns the fewest deliveries after which one of a subscription's groups discards a message, or 0. It is also 0
 // if the manifest says park: false.
-func dropsAfter(s *wire.Subscription, groups []settings.Group, given client.Settings) int64 {
+func dropsAfter(s *wire.Subscription, groups []settings.Group, given api.Settings) int64 {
 	var fewest uint64
 	for _, own := range groups {
 		if e := effective(s, &own); !e.Park && given["park"] == nil {
@@ -208,7 +208,7 @@ func (p *planner) groupsOf(ctx context.Context, s *wire.Subscription) (groups []
 }
 
 // subscriptionWarnings describes the given settings that have no effect in one of a subscription's groups.
-func subscriptionWarnings(s *wire.Subscription, groups []settings.Group, given client.Settings) (warnings []string) {
+func subscriptionWarnings(s *wire.Subscription, groups []settings.Group, given api.Settings) (warnings []string) {
 	for _, own := range groups {
 		ofGroup := groupWarnings(&own) // those belong to the group's entry
 		warnings = append(warnings, slices.DeleteFunc(effective(s, &own).Warnings(), func(w string) bool { return slices.Contains(ofGroup, w) })...)

@@ -88,7 +88,7 @@ type scheduleChange struct {
 	item manifestItem
 }
 
-func (c *scheduleChange) apply(ctx context.Context, cl *client.Client) (err error) {
+func (c *scheduleChange) apply(ctx context.Context, cl *api.Client) (err error) {
 	switch c.Change {
 	case "unchanged":
 	case "deleted":

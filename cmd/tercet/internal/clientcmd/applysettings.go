@@ -43,7 +43,7 @@ type settingsChange struct {
 
 	item manifestItem
 	// given is applied before the subscriptions, and deferred after them.
-	given, deferred client.Settings
+	given, deferred api.Settings
 	// start is where a new group begins. givenStart is empty unless the group's own entry says so.
 	start      wire.Start
 	givenStart string
@@ -106,14 +106,14 @@ func isMissing(err error) bool {
 }
 
 // ownSettings returns a group's settings without those of its subscriptions.
-func ownSettings(ctx context.Context, cl *client.Client, topic, group string) (own settings.Group, _ error) {
+func ownSettings(ctx context.Context, cl *api.Client, topic, group string) (own settings.Group, _ error) {
 	g, err := cl.Group(ctx, topic, group)
 	settings.Groups.Copy(&own, cmp.Or(g.OwnSettings, &g.Settings))
 	return own, err
 }
 
 // plan compares the entry with the cluster and checks the result. It changes nothing.
-func (c *settingsChange) plan(ctx context.Context, cl *client.Client) error {
+func (c *settingsChange) plan(ctx context.Context, cl *api.Client) error {
 	var err, invalid error
 	if c.Group == "" {
 		var t wire.Topic
@@ -148,7 +148,7 @@ func (c *settingsChange) plan(ctx context.Context, cl *client.Client) error {
 // deferSettings holds back the changes that would drop or release messages which a subscription of
 // the same manifest is meant to keep or to limit.
 func (c *settingsChange) deferSettings(table settings.Table, old, next any) {
-	c.deferred = client.Settings{}
+	c.deferred = api.Settings{}
 	for _, s := range table.Changed(old, next) {
 		from, to := s.Get(old).N, s.Get(next).N
 		late := to == 0 && s.Combine != nil // the setting may be moving to a subscription
@@ -198,7 +198,7 @@ func (c *settingsChange) patch(table settings.Table, current, form any) error {
 	return err
 }
 
-func (c *settingsChange) apply(ctx context.Context, cl *client.Client) (err error) {
+func (c *settingsChange) apply(ctx context.Context, cl *api.Client) (err error) {
 	switch {
 	case c.Change == "unchanged":
 	case c.Group == "":

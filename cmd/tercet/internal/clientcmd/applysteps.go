@@ -31,7 +31,7 @@ func (s Applied) kind() string         { return s.Change }
 //  4. schedules, whose ticks now have their subscriptions;
 //  5. pruning, once no schedule publishes for the old deployment.
 func (p *planner) execute(ctx context.Context, schedules []scheduleChange, dryRun bool, tell func(step) error) error {
-	perform := func(s step, apply func(context.Context, *client.Client) error) error {
+	perform := func(s step, apply func(context.Context, *api.Client) error) error {
 		if !dryRun {
 			if err := apply(ctx, p.cl); err != nil {
 				return err
@@ -101,7 +101,7 @@ func narrowerFirst(a, b wire.Subscription) int {
 
 // storeSubscriptions creates or changes subscriptions that have been checked. It returns the source's
 // others, in the order in which to remove them.
-func storeSubscriptions(ctx context.Context, cl *client.Client, source string, subs []wire.Subscription, dryRun bool, tell func(Applied) error) ([]wire.Subscription, error) {
+func storeSubscriptions(ctx context.Context, cl *api.Client, source string, subs []wire.Subscription, dryRun bool, tell func(Applied) error) ([]wire.Subscription, error) {
 	others, err := cl.Subscriptions(ctx)
 	if err != nil {
 		return nil, err
@@ -175,7 +175,7 @@ func (p *planner) pruneSubscription(ctx context.Context, s *wire.Subscription, b
 
 // leftBehind describes the messages that deleting a subscription would leave, or returns "" for none.
 // It does not wait long for a cell that is down, because a deletion must work without it.
-func leftBehind(ctx context.Context, cl *client.Client, id string) string {
+func leftBehind(ctx context.Context, cl *api.Client, id string) string {
 	ctx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
 	left, err := cl.DrainSubscription(ctx, id)

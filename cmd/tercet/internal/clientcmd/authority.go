@@ -34,7 +34,7 @@ func (a *app) authorityCommand() *cobra.Command {
 			tercet cluster authority show
 			tercet cluster authority show --server http://127.0.0.1:7302
 			tercet cluster authority show -o json | jq -r .fingerprint`, cobra.NoArgs, nil,
-			func(ctx context.Context, cl *client.Client, _ []string) error {
+			func(ctx context.Context, cl *api.Client, _ []string) error {
 				now, err := cl.NodeAuthority(ctx)
 				if err != nil {
 					return err
@@ -52,7 +52,7 @@ Unused join tokens become invalid.`, `
 			tercet cluster authority rotate --wait 0s -o json | jq -r '.waitingFor[]'`, cobra.NoArgs, func(f *pflag.FlagSet) {
 				f.DurationVar(&wait, "wait", time.Minute, "how long to wait for the rotation to finish")
 			},
-			func(ctx context.Context, cl *client.Client, _ []string) error {
+			func(ctx context.Context, cl *api.Client, _ []string) error {
 				now, err := cl.RotateNodeAuthority(ctx)
 				for end := time.Now().Add(wait); err == nil && now.Rotating && time.Now().Before(end); {
 					if !syncutil.Sleep(ctx, authorityLook) {

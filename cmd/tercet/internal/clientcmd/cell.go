@@ -34,7 +34,7 @@ the installation's secrets. 'tercet cell add' does both steps, if one machine ca
 			tercet cell token > cell.token
 			tercet cell token --server https://q1.example.com:7300
 			tercet cell token -o json | jq -r .expiresAt`, cobra.NoArgs, nil,
-			func(ctx context.Context, cl *client.Client, _ []string) error {
+			func(ctx context.Context, cl *api.Client, _ []string) error {
 				t, err := cl.CreateCellToken(ctx)
 				if err != nil {
 					return err
@@ -46,7 +46,7 @@ the installation's secrets. 'tercet cell add' does both steps, if one machine ca
 			tercet cell join cell.token --server https://q4.example.com:7300
 			tercet cell join cell.token --context new -o json
 			tercet cell token | tercet cell join - --server http://127.0.0.1:7311`, cobra.ExactArgs(1), nil,
-			func(ctx context.Context, cl *client.Client, args []string) error {
+			func(ctx context.Context, cl *api.Client, args []string) error {
 				token, err := a.readSecret(ctx, args[0])
 				if err != nil {
 					return cli.Usage(err)
@@ -64,7 +64,7 @@ cell, number 0. Notes say why the balancer or a drain leaves a topic in place.`,
 			tercet cell resume 2
 			tercet cell resume 2 --server http://127.0.0.1:7301
 			tercet cell resume 2 -o json`, cobra.ExactArgs(1), nil,
-			withCell(func(ctx context.Context, cl *client.Client, id int) error { return a.printCell(cl.ResumeCell(ctx, id)) })),
+			withCell(func(ctx context.Context, cl *api.Client, id int) error { return a.printCell(cl.ResumeCell(ctx, id)) })),
 		a.cellRemoveCommand(),
 		a.cellBalancerCommand(),
 	)
@@ -83,8 +83,8 @@ func parseCell(text string) (int, error) {
 }
 
 // withCell wraps a command whose argument is the number of a cell.
-func withCell(do func(context.Context, *client.Client, int) error) func(context.Context, *client.Client, []string) error {
-	return func(ctx context.Context, cl *client.Client, args []string) error {
+func withCell(do func(context.Context, *api.Client, int) error) func(context.Context, *api.Client, []string) error {
+	return func(ctx context.Context, cl *api.Client, args []string) error {
 		id, err := parseCell(args[0])
 		if err != nil {
 			return err
@@ -122,7 +122,7 @@ The new cluster gets the same credentials as --server, except for those given wi
 			tercet cell add https://q4.example.com:7300,https://q5.example.com:7300 --wait 5m
 			tercet cell add https://q4.example.com:7300 --cell-token-file new.token --cell-ca new-ca.pem`),
 		Args: cobra.ExactArgs(1),
-		RunE: a.WithClient(&conn, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&conn, func(ctx context.Context, cl *api.Client, args []string) error {
 			cluster, err := conn.OpenOther(a.App, strings.Split(args[0], ","), own)
 			if err != nil {
 				return err
@@ -147,7 +147,7 @@ The new cluster gets the same credentials as --server, except for those given wi
 }
 
 // addCell checks that the cluster accepts the credentials and has all its nodes, before it spends a token on it.
-func addCell(ctx context.Context, installation, cluster *client.Client) (wire.Cell, error) {
+func addCell(ctx context.Context, installation, cluster *api.Client) (wire.Cell, error) {
 	s, err := cluster.Cluster(ctx)
 	if err == nil && (s.Leader == "" || slices.ContainsFunc(s.Nodes, func(n wire.ClusterNode) bool { return n.Unreachable })) {
 		err = cli.WithExit(cli.ExitUnavailable, errors.New("it needs a leader and all its nodes; start them, or use --wait"))
@@ -160,14 +160,14 @@ func addCell(ctx context.Context, installation, cluster *client.Client) (wire.Ce
 
 // temporary reports whether an idempotent request is worth repeating.
 func temporary(err error) bool {
-	if e, ok := errors.AsType[*client.Error](err); ok && e.Misconfigured() {
+	if e, ok := errors.AsType[*api.Error](err); ok && e.Misconfigured() {
 		return false
 	}
 	code := cli.ExitCode(err)
 	return code == cli.ExitUnavailable || code == cli.ExitOutcomeUnknown
 }
 
-func (a *app) showCells(ctx context.Context, cl *client.Client, _ []string) error {
+func (a *app) showCells(ctx context.Context, cl *api.Client, _ []string) error {
 	all, err := cl.Cells(ctx)
 	if err != nil {
 		return err
@@ -189,7 +189,7 @@ func (a *app) showCells(ctx context.Context, cl *client.Client, _ []string) erro
 			}
 			var nodes []string
 			for _, n := range c.Nodes {
-				nodes = append(nodes, n.ID+"="+client.NodeAddress(n))
+				nodes = append(nodes, n.ID+"="+api.NodeAddress(n))
 			}
 			rows = append(rows, []string{
 				strconv.Itoa(c.ID), c.State, up, cli.OrUnknown(c.Up, percent(c.Load.CPU)), cli.OrUnknown(c.Up, percent(c.Load.Disk)),
@@ -227,7 +227,7 @@ Interrupting --wait does not end the drain; 'tercet cell resume' does.`, `
 			tercet cell drain 2 --wait
 			tercet cell drain 2 -o json | jq .openTopics`, cobra.ExactArgs(1),
 		func(f *pflag.FlagSet) { f.BoolVar(&wait, "wait", false, "return when the cell holds no topic") },
-		withCell(func(ctx context.Context, cl *client.Client, id int) error {
+		withCell(func(ctx context.Context, cl *api.Client, id int) error {
 			cell, err := cl.DrainCell(ctx, id)
 			if err == nil && wait {
 				if cell, err = a.awaitDrained(ctx, cl, id); err == nil {
@@ -240,7 +240,7 @@ Interrupting --wait does not end the drain; 'tercet cell resume' does.`, `
 }
 
 // awaitDrained waits until a cell holds no topic, and reports each change and each obstacle once.
-func (a *app) awaitDrained(ctx context.Context, cl *client.Client, id int) (wire.Cell, error) {
+func (a *app) awaitDrained(ctx context.Context, cl *api.Client, id int) (wire.Cell, error) {
 	var reported []string
 	for seen := false; ; {
 		all, err := cl.Cells(ctx)
@@ -292,7 +292,7 @@ nodes out of the load balancer before, and stop them afterwards. Its number is n
 		func(f *pflag.FlagSet) {
 			f.BoolVar(&force, "force", false, "remove a cell that is down, and give up its messages; this cannot be undone")
 		},
-		withCell(func(ctx context.Context, cl *client.Client, id int) error {
+		withCell(func(ctx context.Context, cl *api.Client, id int) error {
 			remove := cl.RemoveCell
 			if force {
 				remove = cl.ForceRemoveCell
@@ -328,7 +328,7 @@ moves or spreads its busiest topic that is not pinned. Only the settings that yo
 			f.Var(&logRate, "log-rate", "threshold for the bytes per second that a node writes to its log")
 			f.DurationVar(&window, "window", 0, "how long a threshold must be exceeded")
 		},
-		func(ctx context.Context, cl *client.Client, _ []string) error {
+		func(ctx context.Context, cl *api.Client, _ []string) error {
 			for flag, fraction := range map[string]float64{"--cpu": b.CPU, "--disk": b.Disk} {
 				if !(fraction >= 0 && fraction <= 1) { // also NaN
 					return cli.Usage(fmt.Errorf("%s %v: want a fraction from 0 to 1", flag, fraction))
@@ -337,7 +337,7 @@ moves or spreads its busiest topic that is not pinned. Only the settings that yo
 			if err := cli.WholeSeconds("--window", window); err != nil {
 				return err
 			}
-			given := client.Settings{}
+			given := api.Settings{}
 			for _, s := range []struct {
 				flag, field string
 				value       any

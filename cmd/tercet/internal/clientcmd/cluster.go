@@ -40,7 +40,7 @@ that one is removed.`, `
 			tercet cluster add n4
 			tercet cluster add n4 --server http://127.0.0.1:7301
 			tercet cluster add n4 -o json | jq -r '.nodes[].id'`,
-			true, (*client.Client).AddMember),
+			true, (*api.Client).AddMember),
 		a.memberCommand("remove NODE", "Remove a node from the cluster permanently",
 			`Removes NODE from the cluster. It exits with 4 within seconds, and does not start again with its data. The
 removal is refused if the remaining reachable voters would not be a quorum.
@@ -50,7 +50,7 @@ Durability all still requires as many zones as before. Add another node, or lowe
 			tercet cluster remove n2
 			tercet cluster remove n2 --server http://127.0.0.1:7301
 			tercet cluster remove n2 -o json`,
-			false, (*client.Client).RemoveMember),
+			false, (*api.Client).RemoveMember),
 		a.memberCommand("replace NODE", "Replace a node whose data is lost or damaged",
 			`Removes NODE and lets a new node of the same name join.
 
@@ -67,7 +67,7 @@ NODE a snapshot. Publishes with durability all are refused until it is in sync.`
 			tercet cluster replace n2 --dir prod --host q4.example.com
 			tercet cluster replace n2 --server http://127.0.0.1:7301
 			tercet cluster replace n2 -o json`,
-			true, (*client.Client).ReplaceMember),
+			true, (*api.Client).ReplaceMember),
 		a.clusterZonesCommand(),
 		a.joinTokenCommand(),
 		a.authorityCommand(),
@@ -90,12 +90,12 @@ missing and while a disk is full; scripts read "health" in the JSON output: ok, 
 			tercet cluster status
 			tercet cluster status --server http://127.0.0.1:7302
 			tercet cluster status -o json | jq -r .leader`, cobra.NoArgs, nil,
-		func(ctx context.Context, cl *client.Client, _ []string) error {
+		func(ctx context.Context, cl *api.Client, _ []string) error {
 			s, err := cl.ClusterFromQuorum(ctx)
 			if err != nil {
 				return err
 			}
-			if err := a.printCluster(s); err != nil || s.Health != client.HealthNoQuorum {
+			if err := a.printCluster(s); err != nil || s.Health != api.HealthNoQuorum {
 				return err
 			}
 			return cli.WithExit(cli.ExitUnavailable, errors.New("the cluster has no quorum"))
@@ -138,9 +138,9 @@ func (a *app) printCluster(s wire.Cluster) error {
 
 // memberCommand is a command that changes the membership of one node and prints the cluster as it then is. joins says that
 // the node is to become a member, which takes it a moment.
-func (a *app) memberCommand(use, short, long, example string, joins bool, change func(*client.Client, context.Context, string) (wire.Cluster, error)) *cobra.Command {
+func (a *app) memberCommand(use, short, long, example string, joins bool, change func(*api.Client, context.Context, string) (wire.Cluster, error)) *cobra.Command {
 	return a.verb(use, short, long, example, cobra.ExactArgs(1), nil,
-		func(ctx context.Context, cl *client.Client, args []string) error {
+		func(ctx context.Context, cl *api.Client, args []string) error {
 			s, err := change(cl, ctx, args[0])
 			if err != nil {
 				return err
@@ -162,7 +162,7 @@ recovery: this command is the only way to lower it. It cannot be less than the n
 			tercet cluster zones 1
 			tercet cluster zones 3 --server http://127.0.0.1:7302
 			tercet cluster zones 3 -o json | jq .intendedZones`, cobra.ExactArgs(1), nil,
-		func(ctx context.Context, cl *client.Client, args []string) error {
+		func(ctx context.Context, cl *api.Client, args []string) error {
 			zones, err := strconv.Atoi(args[0])
 			if err != nil {
 				return cli.Usage(fmt.Errorf("%q is not a number of zones", args[0]))
@@ -181,7 +181,7 @@ func (a *app) clusterTransferCommand() *cobra.Command {
 			tercet cluster transfer
 			tercet cluster transfer n3
 			tercet cluster transfer n3 -o json | jq -r .leader`, cobra.MaximumNArgs(1), nil,
-		func(ctx context.Context, cl *client.Client, args []string) error {
+		func(ctx context.Context, cl *api.Client, args []string) error {
 			to := ""
 			if len(args) > 0 {
 				to = args[0]

@@ -18,7 +18,7 @@ import (
 const completionsMax = 1000
 
 // lister returns the names that start with prefix. args are the arguments typed so far.
-type lister func(ctx context.Context, cl *client.Client, args []string, prefix string) []string
+type lister func(ctx context.Context, cl *api.Client, args []string, prefix string) []string
 
 // addCompletion makes cmd and its subcommands complete what their usage lines call TOPIC, GROUP and CELL, subscription IDs, schedule
 // names, and the flags --group, --topic and --context.
@@ -58,7 +58,7 @@ func (a *app) addCompletion(cmd *cobra.Command) {
 
 func (a *app) completer(list lister) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
-		names := a.CompleteFromCluster(cmd, func(ctx context.Context, cl *client.Client) []string { return list(ctx, cl, args, prefix) })
+		names := a.CompleteFromCluster(cmd, func(ctx context.Context, cl *api.Client) []string { return list(ctx, cl, args, prefix) })
 		// A Valkey key can hold any bytes, and the completion scripts pass names through the shell's expansion.
 		names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, prefix) || !plainName.MatchString(name) })
 		return names, cobra.ShellCompDirectiveNoFileComp
@@ -68,7 +68,7 @@ func (a *app) completer(list lister) cobra.CompletionFunc {
 // plainName matches the names that need no quoting in a shell.
 var plainName = regexp.MustCompile(`^[\pL\pN_][\pL\pN_.:@/+-]*$`)
 
-func listTopics(ctx context.Context, cl *client.Client, _ []string, prefix string) (names []string) {
+func listTopics(ctx context.Context, cl *api.Client, _ []string, prefix string) (names []string) {
 	page, _ := cl.Topics(ctx, justBefore(prefix), completionsMax) // a failure completes nothing
 	for _, t := range page.Topics {
 		names = append(names, t.Name)
@@ -76,7 +76,7 @@ func listTopics(ctx context.Context, cl *client.Client, _ []string, prefix strin
 	return names
 }
 
-func listGroups(ctx context.Context, cl *client.Client, args []string, prefix string) (names []string) {
+func listGroups(ctx context.Context, cl *api.Client, args []string, prefix string) (names []string) {
 	if len(args) == 0 {
 		return nil
 	}
@@ -99,7 +99,7 @@ func listGroups(ctx context.Context, cl *client.Client, args []string, prefix st
 	return slices.Compact(names)
 }
 
-func listCells(ctx context.Context, cl *client.Client, _ []string, _ string) (ids []string) {
+func listCells(ctx context.Context, cl *api.Client, _ []string, _ string) (ids []string) {
 	all, _ := cl.Cells(ctx)
 	for _, c := range all.Cells {
 		ids = append(ids, strconv.Itoa(c.ID))
@@ -107,7 +107,7 @@ func listCells(ctx context.Context, cl *client.Client, _ []string, _ string) (id
 	return ids
 }
 
-func listSubscriptions(ctx context.Context, cl *client.Client, _ []string, _ string) (ids []string) {
+func listSubscriptions(ctx context.Context, cl *api.Client, _ []string, _ string) (ids []string) {
 	all, _ := cl.Subscriptions(ctx)
 	for _, s := range all {
 		ids = append(ids, s.ID)
@@ -115,7 +115,7 @@ func listSubscriptions(ctx context.Context, cl *client.Client, _ []string, _ str
 	return ids
 }
 
-func listSchedules(ctx context.Context, cl *client.Client, _ []string, prefix string) (names []string) {
+func listSchedules(ctx context.Context, cl *api.Client, _ []string, prefix string) (names []string) {
 	page, _ := cl.SchedulePage(ctx, justBefore(prefix))
 	for _, s := range page.Schedules {
 		names = append(names, s.Name)

@@ -108,7 +108,7 @@ func (a *app) contextSetCommand() *cobra.Command {
 			if cmd.Flags().Changed("server") {
 				c.Servers = given.Servers
 			}
-			if _, err := client.New(client.Options{Servers: c.Servers}); err != nil {
+			if _, err := api.New(api.Options{Servers: c.Servers}); err != nil {
 				return cli.Usage(fmt.Errorf("--server: %w", err))
 			}
 			if cmd.Flags().Changed("region") {
@@ -120,7 +120,7 @@ func (a *app) contextSetCommand() *cobra.Command {
 			if len(c.Failover) > 0 && c.Region == "" {
 				return cli.Usage(errors.New("--failover needs --region, the region of --server"))
 			}
-			if _, err := client.New(client.Options{Servers: c.Servers, Failover: c.Failover}); err != nil {
+			if _, err := api.New(api.Options{Servers: c.Servers, Failover: c.Failover}); err != nil {
 				return cli.Usage(err)
 			}
 			for _, f := range []struct {

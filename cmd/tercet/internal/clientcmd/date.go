@@ -17,7 +17,7 @@ With cells, it resets only the cell of --server.`, `
 			tercet cluster reset-date
 			tercet cluster reset-date --server http://127.0.0.1:7302
 			tercet cluster reset-date && tercet doctor`, cobra.NoArgs, nil,
-		func(ctx context.Context, cl *client.Client, _ []string) error {
+		func(ctx context.Context, cl *api.Client, _ []string) error {
 			if err := cl.ResetDate(ctx); err != nil {
 				return err
 			}

@@ -31,7 +31,7 @@ It needs the admin scope, and no quorum. What a node does not return is listed o
 			tercet debug --server https://n1.example.com:7300 --token-file admin.token
 			tercet debug slow-publishes.zip --cpu-seconds 30`),
 		Args: cobra.MaximumNArgs(1),
-		RunE: a.WithClient(&conn, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&conn, func(ctx context.Context, cl *api.Client, args []string) error {
 			if seconds < 1 || seconds > debug.SecondsMax {
 				return cli.Usage(fmt.Errorf("--cpu-seconds %d: want 1 to %d", seconds, debug.SecondsMax))
 			}

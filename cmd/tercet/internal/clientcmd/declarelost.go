@@ -33,7 +33,7 @@ counted as lost. What remains of the files stays in engine/lost/ of each data di
 			tercet cluster declare-lost n1 pack-000007 --force
 			tercet cluster declare-lost n2 pack-000012 --force --server http://10.0.0.2:7300`),
 		Args: cobra.ExactArgs(2),
-		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *api.Client, args []string) error {
 			lost, err := cl.DeclareLost(ctx, wire.DeclareLost{Node: args[0], File: args[1], Force: force})
 			if err != nil {
 				return err

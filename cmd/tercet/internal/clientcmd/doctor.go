@@ -38,7 +38,7 @@ Exits with 0 if there are only warnings, 1 if a check fails, and 5 if no node re
 			tercet doctor --server https://n1.example.com:7300 --token-file monitor.token
 			tercet doctor --stuck-after 1h -o json`),
 		Args: cobra.NoArgs,
-		RunE: a.WithClient(&conn, func(ctx context.Context, cl *client.Client, _ []string) error {
+		RunE: a.WithClient(&conn, func(ctx context.Context, cl *api.Client, _ []string) error {
 			facts, err := doctor.Gather(ctx, cl, stuckAfter)
 			if err != nil {
 				return err

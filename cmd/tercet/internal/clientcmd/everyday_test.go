@@ -103,7 +103,7 @@ func messages(t *testing.T, out string) []wire.Message {
 
 // TestMessageWithoutEnd: what never expires is not printed as if it had, long ago.
 func TestMessageWithoutEnd(t *testing.T) {
-	if text, err := json.Marshal(wireMessage(&client.Delivery{ID: "1"})); err != nil || strings.Contains(string(text), "expiresAt") {
+	if text, err := json.Marshal(wireMessage(&api.Delivery{ID: "1"})); err != nil || strings.Contains(string(text), "expiresAt") {
 		t.Errorf("%s, %v", text, err)
 	}
 }
@@ -365,7 +365,7 @@ func TestSlowReader(t *testing.T) {
 	if code, _, stderr := c.pipe(numbered(n), "send", "lines", "--jsonl"); code != 0 {
 		t.Fatal(stderr)
 	}
-	cl, err := client.New(client.Options{Servers: []string{c.url}})
+	cl, err := api.New(api.Options{Servers: []string{c.url}})
 	if err != nil {
 		t.Fatal(err)
 	}

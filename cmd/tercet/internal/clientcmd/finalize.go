@@ -23,7 +23,7 @@ With cells, it checks all of them first, and then finalizes each, the first cell
 			tercet cluster finalize
 			tercet cluster finalize --server http://127.0.0.1:7302
 			tercet cluster finalize -o json | jq .featureLevel`, cobra.NoArgs, nil,
-		func(ctx context.Context, cl *client.Client, _ []string) error {
+		func(ctx context.Context, cl *api.Client, _ []string) error {
 			all, err := cl.Cells(ctx)
 			if err != nil {
 				return err
@@ -60,14 +60,14 @@ func olderNodes(nodes []wire.ClusterNode) (ids []string) {
 }
 
 // finalizeCells finalizes the first cell last, because the others copy its configuration and must be able to store it.
-func (a *app) finalizeCells(ctx context.Context, cells []wire.Cell, clients []*client.Client) error {
+func (a *app) finalizeCells(ctx context.Context, cells []wire.Cell, clients []*api.Client) error {
 	if err := checkFinalize(ctx, cells, clients); err != nil {
 		return fmt.Errorf("no cell was finalized: %w", err)
 	}
 	for i, cell := range slices.Backward(cells) {
 		s, err := clients[i].Finalize(ctx)
 		if err == nil {
-			err = client.CheckCell(cell, s.ClusterID)
+			err = api.CheckCell(cell, s.ClusterID)
 		}
 		if err != nil {
 			return fmt.Errorf("cell %d: %w; run the command again to finalize the remaining cells", cell.ID, err)
@@ -83,13 +83,13 @@ func (a *app) finalizeCells(ctx context.Context, cells []wire.Cell, clients []*c
 }
 
 // checkFinalize fails unless every node of every cell is reachable, and all cells would reach the same level.
-func checkFinalize(ctx context.Context, cells []wire.Cell, clients []*client.Client) (problems error) {
+func checkFinalize(ctx context.Context, cells []wire.Cell, clients []*api.Client) (problems error) {
 	var highest uint32
 	statuses := make([]wire.Cluster, len(cells))
 	for i, cell := range cells {
 		s, err := clients[i].Cluster(ctx)
 		if err == nil {
-			err = client.CheckCell(cell, s.ClusterID)
+			err = api.CheckCell(cell, s.ClusterID)
 		}
 		if err != nil {
 			return fmt.Errorf("cell %d: %w", cell.ID, err)

@@ -45,7 +45,7 @@ var errStrict = errors.New("nothing was changed: the manifest is strict, and mes
 	"use the fix above, or pass --force to apply it anyway")
 
 // fetchPlan returns the node's plan, and warns if there is none.
-func fetchPlan(ctx context.Context, cl *client.Client, r wire.PlanRequest, warn warnFunc) (_ wire.Plan, ok bool) {
+func fetchPlan(ctx context.Context, cl *api.Client, r wire.PlanRequest, warn warnFunc) (_ wire.Plan, ok bool) {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	plan, err := cl.Plan(ctx, r)
@@ -127,7 +127,7 @@ func planSchedule(name, source string, s *wire.ScheduleSpec) wire.PlanSchedule {
 }
 
 // showTicks says who will not get a schedule's ticks. It plans a manifest that has nothing else.
-func (a *app) showTicks(ctx context.Context, cl *client.Client, name string, spec *wire.ScheduleSpec) {
+func (a *app) showTicks(ctx context.Context, cl *api.Client, name string, spec *wire.ScheduleSpec) {
 	const source = "tercet schedule create"
 	plan, _ := fetchPlan(ctx, cl, wire.PlanRequest{Source: source, Schedules: []wire.PlanSchedule{planSchedule(name, source, spec)}}, a.Note)
 	a.showFindings(plan.Findings)

@@ -17,9 +17,9 @@ import (
 )
 
 // WithClient is cli.App.WithClient, except that the operand GROUP and the flag --group may be a route's file.
-func (a *app) WithClient(c *cli.Connection, do func(context.Context, *client.Client, []string) error) func(*cobra.Command, []string) error {
+func (a *app) WithClient(c *cli.Connection, do func(context.Context, *api.Client, []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
-		return a.App.WithClient(c, func(ctx context.Context, cl *client.Client, args []string) error {
+		return a.App.WithClient(c, func(ctx context.Context, cl *api.Client, args []string) error {
 			if err := a.resolveRouteFile(ctx, cl, cmd, args); err != nil {
 				return err
 			}
@@ -34,7 +34,7 @@ func (a *app) WithClient(c *cli.Connection, do func(context.Context, *client.Cli
 
 // resolveRouteFile replaces a route's file in a command's operands and flags by its group. A Valkey group can
 // have any name, so one that is named like a file takes precedence.
-func (a *app) resolveRouteFile(ctx context.Context, cl *client.Client, cmd *cobra.Command, args []string) error {
+func (a *app) resolveRouteFile(ctx context.Context, cl *api.Client, cmd *cobra.Command, args []string) error {
 	file, _ := cmd.Flags().GetString("group") // empty without the flag
 	operand := slices.Index(strings.Fields(cmd.Use)[1:], "GROUP")
 	if operand >= 0 {
@@ -82,9 +82,9 @@ func groupsOfFiles(kept map[string]string) map[string]string {
 }
 
 // groupExists takes a lasting refusal, as by a gateway, for a no.
-func groupExists(ctx context.Context, cl *client.Client, topic, group string) (bool, error) {
+func groupExists(ctx context.Context, cl *api.Client, topic, group string) (bool, error) {
 	_, err := cl.Group(ctx, topic, group)
-	if e, ok := errors.AsType[*client.Error](err); ok && cli.ExitCode(e) != cli.ExitUnavailable && cli.ExitCode(e) != cli.ExitOutcomeUnknown {
+	if e, ok := errors.AsType[*api.Error](err); ok && cli.ExitCode(e) != cli.ExitUnavailable && cli.ExitCode(e) != cli.ExitOutcomeUnknown {
 		return false, nil
 	}
 	return err == nil, err

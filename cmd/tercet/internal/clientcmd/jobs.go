@@ -29,7 +29,7 @@ See docs/monitoring.md.`, `
 		func(flags *pflag.FlagSet) {
 			flags.StringVar(&pattern, "match", "", "list only the queues whose names match this glob `pattern`")
 		},
-		func(ctx context.Context, cl *client.Client, names []string) error {
+		func(ctx context.Context, cl *api.Client, names []string) error {
 			list, err := cl.JobQueues(ctx, names, pattern, math.MaxInt32)
 			if err != nil {
 				return err

@@ -65,7 +65,7 @@ cluster runs.`,
 			case ttl < 0:
 				return cli.Usage(fmt.Errorf("--ttl %s: want no negative time", ttl))
 			}
-			return a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+			return a.WithClient(&c, func(ctx context.Context, cl *api.Client, args []string) error {
 				created, err := cl.CreateJoinToken(ctx, wire.NewJoinToken{Node: args[0], TTLSeconds: int64((ttl + time.Second - 1) / time.Second)})
 				if err != nil {
 					return err
@@ -87,7 +87,7 @@ func (a *app) joinTokenListCommand() *cobra.Command {
 			tercet cluster token list
 			tercet cluster token list --server http://127.0.0.1:7301
 			tercet cluster token list -o json | jq -r '.tokens[] | select(.used | not) | .id'`, cobra.NoArgs, nil,
-		func(ctx context.Context, cl *client.Client, _ []string) error {
+		func(ctx context.Context, cl *api.Client, _ []string) error {
 			list, err := cl.JoinTokens(ctx)
 			if err != nil {
 				return err
@@ -118,7 +118,7 @@ func (a *app) joinTokenRevokeCommand() *cobra.Command {
 			tercet cluster token revoke 6f1d0c8a2b9e4475
 			tercet cluster token revoke 6f1d0c8a2b9e4475 90aa1f4e7c3b2d16
 			tercet cluster token list -o json | jq -r '.tokens[].id' | xargs tercet cluster token revoke`, cobra.MinimumNArgs(1), nil,
-		func(ctx context.Context, cl *client.Client, args []string) error {
+		func(ctx context.Context, cl *api.Client, args []string) error {
 			return eachOf(args, func(id string) error { return cl.RevokeJoinToken(ctx, id) })
 		})
 }

@@ -22,7 +22,7 @@ See docs/keys.md.`, `
 			tercet group keys orders billing
 			tercet group keys orders billing --server http://127.0.0.1:7302
 			tercet group keys orders billing -o json | jq -r '.blocked[].messageId'`, cobra.ExactArgs(2), nil,
-		func(ctx context.Context, cl *client.Client, args []string) error {
+		func(ctx context.Context, cl *api.Client, args []string) error {
 			keys, err := cl.GroupKeys(ctx, args[0], args[1])
 			if err != nil {
 				return err
@@ -56,9 +56,9 @@ func printKeys(w io.Writer, keys *wire.GroupKeys) error {
 }
 
 // withKey returns a message that has a key. It shares no header with m.
-func withKey(m client.Message, key string) client.Message {
+func withKey(m api.Message, key string) api.Message {
 	if key != "" {
-		m.Header = client.WithKey(m.Header, key)
+		m.Header = api.WithKey(m.Header, key)
 	}
 	return m
 }

@@ -40,7 +40,7 @@ that the group would receive next. Delivery counts and group positions do not ch
 			tercet peek orders --group billing --max 10
 			tercet peek orders --from 1000 --max 100 -o json`),
 		Args: cobra.ExactArgs(1),
-		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *api.Client, args []string) error {
 			switch {
 			case most < 1:
 				return cli.Usage(fmt.Errorf("--max %d: want 1 or more", most))
@@ -51,7 +51,7 @@ that the group would receive next. Delivery counts and group positions do not ch
 			case most > limits.ReceiveMessagesMax:
 				return cli.Usage(fmt.Errorf("--max %d: want 1 to %d with --group", most, limits.ReceiveMessagesMax))
 			}
-			ds, err := cl.Receive(ctx, args[0], group, client.ReceiveOptions{Max: most, Peek: true})
+			ds, err := cl.Receive(ctx, args[0], group, api.ReceiveOptions{Max: most, Peek: true})
 			if err != nil {
 				return err
 			}
@@ -79,7 +79,7 @@ that the group would receive next. Delivery counts and group positions do not ch
 }
 
 // browse prints up to most stored messages from an offset on.
-func (a *app) browse(ctx context.Context, cl *client.Client, topic string, from uint64, most int) error {
+func (a *app) browse(ctx context.Context, cl *api.Client, topic string, from uint64, most int) error {
 	return printPages(a, most, "no messages", a.printStored, func(limit int) ([]wire.BrowsedMessage, bool, error) {
 		page, err := cl.Browse(ctx, topic, from, limit)
 		from = page.Next
@@ -134,7 +134,7 @@ affected. The topic need not exist yet. If it is in several cells, --last applie
 			tercet tail orders --last 100
 			tercet tail orders -o json | jq -r .messageId`),
 		Args: cobra.ExactArgs(1),
-		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *api.Client, args []string) error {
 			err := a.tail(ctx, cl, args[0], last)
 			if errors.Is(context.Cause(ctx), cli.ErrInterrupted) {
 				return nil
@@ -153,7 +153,7 @@ type tailed struct {
 	from uint64
 }
 
-func (a *app) tail(ctx context.Context, cl *client.Client, topic string, last uint64) error {
+func (a *app) tail(ctx context.Context, cl *api.Client, topic string, last uint64) error {
 	parts := make(map[int]*tailed)
 	for first := true; ; first = false {
 		shares, err := topicShares(ctx, cl, topic)
@@ -186,7 +186,7 @@ func (a *app) tail(ctx context.Context, cl *client.Client, topic string, last ui
 }
 
 // printUpTo prints the messages from p.from up to p.was.NextOffset. A page may continue with later ones, or with another cell's.
-func (a *app) printUpTo(ctx context.Context, cl *client.Client, topic string, p *tailed) error {
+func (a *app) printUpTo(ctx context.Context, cl *api.Client, topic string, p *tailed) error {
 	for end := p.was.NextOffset; p.from < end; {
 		page, err := cl.Browse(ctx, topic, p.from, browsePage)
 		if err != nil && !errors.Is(err, errs.Of(errs.TopicNotFound)) {
@@ -205,7 +205,7 @@ func (a *app) printUpTo(ctx context.Context, cl *client.Client, topic string, p 
 }
 
 // topicShares returns the offsets of a topic in each of its cells. A topic that has no route, or does not exist, has one share.
-func topicShares(ctx context.Context, cl *client.Client, topic string) ([]wire.TopicShare, error) {
+func topicShares(ctx context.Context, cl *api.Client, topic string) ([]wire.TopicShare, error) {
 	route, err := cl.Route(ctx, topic)
 	if unavailable(err) || err == nil && (route.Epoch > 0 || route.Pinned) {
 		return route.Shares, err

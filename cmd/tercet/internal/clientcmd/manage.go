@@ -31,7 +31,7 @@ func (a *app) noun(use, short, example string, verbs ...*cobra.Command) *cobra.C
 }
 
 // verb makes a command of an action.
-func (a *app) verb(use, short, long, example string, args cobra.PositionalArgs, flags func(*pflag.FlagSet), do func(ctx context.Context, cl *client.Client, args []string) error) *cobra.Command {
+func (a *app) verb(use, short, long, example string, args cobra.PositionalArgs, flags func(*pflag.FlagSet), do func(ctx context.Context, cl *api.Client, args []string) error) *cobra.Command {
 	var c cli.Connection
 	cmd := &cobra.Command{Use: use, Short: short, Long: long, Example: cli.Examples(example), Args: args, RunE: a.WithClient(&c, do)}
 	c.Register(cmd)
@@ -141,8 +141,8 @@ func (a *app) topicCommand() *cobra.Command {
 			tercet topic %[1]s orders
 			tercet topic %[1]s orders --server http://127.0.0.1:7301
 			tercet topic %[1]s orders -o json`, use), cobra.ExactArgs(1), nil,
-			func(ctx context.Context, cl *client.Client, args []string) error {
-				return a.printDocument(cl.ChangeTopic(ctx, args[0], client.Settings{"paused": paused}))
+			func(ctx context.Context, cl *api.Client, args []string) error {
+				return a.printDocument(cl.ChangeTopic(ctx, args[0], api.Settings{"paused": paused}))
 			})
 	}
 	cmd := a.noun("topic", "Inspect and manage topics", `
@@ -153,7 +153,7 @@ func (a *app) topicCommand() *cobra.Command {
 			tercet topic list
 			tercet topic list --server http://127.0.0.1:7302
 			tercet topic list -o json | jq -r .name`, cobra.NoArgs, nil,
-			func(ctx context.Context, cl *client.Client, _ []string) error {
+			func(ctx context.Context, cl *api.Client, _ []string) error {
 				var all []wire.Topic
 				for after := ""; ; {
 					page, err := cl.Topics(ctx, after, 1000)
@@ -175,14 +175,14 @@ func (a *app) topicCommand() *cobra.Command {
 			tercet topic create orders
 			tercet topic create orders --retention 72h --depth-max 1000000
 			tercet topic create orders --message-bytes-max 65536 -o json`, cobra.ExactArgs(1), flags,
-			func(ctx context.Context, cl *client.Client, args []string) error {
+			func(ctx context.Context, cl *api.Client, args []string) error {
 				return a.printDocument(cl.CreateTopic(ctx, args[0], given))
 			}),
 		a.verb("set TOPIC", "Change a topic's settings", "Changes only the settings that you name. 0 restores the cluster's default.", `
 			tercet topic set orders --retention 72h
 			tercet topic set orders --depth-max 0
 			tercet topic set orders --message-bytes-max 65536 -o json`, cobra.ExactArgs(1), flags,
-			func(ctx context.Context, cl *client.Client, args []string) error {
+			func(ctx context.Context, cl *api.Client, args []string) error {
 				if len(given) == 0 {
 					return cli.Usage(errors.New("nothing to change: pass at least one setting flag"))
 				}
@@ -195,7 +195,7 @@ undone; to stop delivery temporarily, use tercet topic pause.`, `
 			tercet topic purge orders --confirm orders
 			tercet topic purge orders --confirm orders --server http://127.0.0.1:7301
 			tercet topic purge orders --confirm orders -o json`, cobra.ExactArgs(1), confirm,
-			func(ctx context.Context, cl *client.Client, args []string) error {
+			func(ctx context.Context, cl *api.Client, args []string) error {
 				if err := confirmed(args[0], yes); err != nil {
 					return err
 				}
@@ -206,7 +206,7 @@ undone; to stop delivery temporarily, use tercet topic pause.`, `
 			tercet topic delete orders --confirm orders
 			tercet topic delete orders --confirm orders --server http://127.0.0.1:7301
 			tercet topic delete old --confirm old --timeout 5s`, cobra.ExactArgs(1), confirm,
-			func(ctx context.Context, cl *client.Client, args []string) error {
+			func(ctx context.Context, cl *api.Client, args []string) error {
 				if err := confirmed(args[0], yes); err != nil {
 					return err
 				}
@@ -296,8 +296,8 @@ func (a *app) groupCommand() *cobra.Command {
 			tercet group %[1]s orders billing
 			tercet group %[1]s orders billing --server http://127.0.0.1:7301
 			tercet group %[1]s orders billing -o json`, use), cobra.ExactArgs(2), nil,
-			func(ctx context.Context, cl *client.Client, args []string) error {
-				return a.printDocument(a.labelled(cl.ChangeGroup(ctx, args[0], args[1], client.Settings{"paused": paused})))
+			func(ctx context.Context, cl *api.Client, args []string) error {
+				return a.printDocument(a.labelled(cl.ChangeGroup(ctx, args[0], args[1], api.Settings{"paused": paused})))
 			})
 	}
 	return a.noun("group", "Inspect and manage consumer groups", `
@@ -308,7 +308,7 @@ func (a *app) groupCommand() *cobra.Command {
 			tercet group list orders
 			tercet group list orders --server http://127.0.0.1:7302
 			tercet group list orders -o json | jq -r .name`, cobra.ExactArgs(1), nil,
-			func(ctx context.Context, cl *client.Client, args []string) error {
+			func(ctx context.Context, cl *api.Client, args []string) error {
 				var all []wire.Group
 				for after := ""; ; {
 					page, err := cl.Groups(ctx, args[0], after, 1000)
@@ -333,7 +333,7 @@ choose another start position or settings. An existing group keeps its position.
 			tercet group create orders billing --ordered
 			tercet group create orders billing --rate 100/s --key-rate 10/m
 			tercet group create orders billing --time 2h --max-deliveries 5 --park`, cobra.ExactArgs(2), func(f *pflag.FlagSet) { flags(f); begin.register(f) },
-			func(ctx context.Context, cl *client.Client, args []string) error {
+			func(ctx context.Context, cl *api.Client, args []string) error {
 				at, err := begin.start(false)
 				if err != nil {
 					return err
@@ -349,7 +349,7 @@ choose another start position or settings. An existing group keeps its position.
 			tercet group set orders billing --max-deliveries 5 --park
 			tercet group set orders billing --max-concurrency 0
 			tercet group set orders billing --park=false -o json`, cobra.ExactArgs(2), flags,
-			func(ctx context.Context, cl *client.Client, args []string) error {
+			func(ctx context.Context, cl *api.Client, args []string) error {
 				if len(given) == 0 {
 					return cli.Usage(errors.New("nothing to change: pass at least one setting flag"))
 				}
@@ -364,7 +364,7 @@ Older messages that are in flight or await a retry are kept by a seek backwards,
 			tercet group seek orders billing --time 2h
 			tercet group seek orders billing --message ID
 			tercet group seek orders billing --time 2026-11-22T06:00:00Z -o json`, cobra.ExactArgs(2), to.register,
-			func(ctx context.Context, cl *client.Client, args []string) error {
+			func(ctx context.Context, cl *api.Client, args []string) error {
 				at, err := to.start(true)
 				if err != nil {
 					return err
@@ -377,7 +377,7 @@ Older messages that are in flight or await a retry are kept by a seek backwards,
 			tercet group delete orders old --confirm old --timeout 5s`, cobra.ExactArgs(2), func(f *pflag.FlagSet) {
 			f.StringVar(&yes, "confirm", "", "repeat the group's `name`; this cannot be undone")
 		},
-			func(ctx context.Context, cl *client.Client, args []string) error {
+			func(ctx context.Context, cl *api.Client, args []string) error {
 				// Not the route's file: that may also have named a Valkey group, which an earlier attempt has deleted.
 				if err := confirmed(args[1], yes); err != nil {
 					return err

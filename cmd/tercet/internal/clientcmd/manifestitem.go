@@ -54,8 +54,8 @@ func (m manifestItem) warn(warn warnFunc, warnings ...string) {
 
 // settings returns those of a table's settings that the entry names, as JSON values. null is the same as
 // an absent key.
-func (m manifestItem) settings(table settings.Table) (client.Settings, error) {
-	given := client.Settings{}
+func (m manifestItem) settings(table settings.Table) (api.Settings, error) {
+	given := api.Settings{}
 	var invalid problems.List
 	for _, s := range table {
 		node, ok := m.values[s.Name]

@@ -28,8 +28,8 @@ type findFlags struct {
 	most                                     int
 }
 
-func (o *findFlags) options() (b client.BrowseOptions, err error) {
-	b = client.BrowseOptions{From: o.from, Group: o.group, State: o.state, Text: o.text}
+func (o *findFlags) options() (b api.BrowseOptions, err error) {
+	b = api.BrowseOptions{From: o.from, Group: o.group, State: o.state, Text: o.text}
 	// As `tercet send --header` takes it, or with an equals sign.
 	if i := strings.IndexAny(o.header, ":="); i >= 0 {
 		b.Header, b.Value = o.header[:i], strings.TrimSpace(o.header[i+1:])
@@ -69,7 +69,7 @@ a retry), parked and acknowledged.`, `
 			f.StringVar(&o.header, "header", "", "only messages with this header: `NAME`, NAME=VALUE or 'NAME: VALUE'")
 			f.StringVar(&o.text, "text", "", "only messages whose body contains this `text` (case-sensitive)")
 			o.times(f, "published")
-		}, func(ctx context.Context, cl *client.Client, args []string) error {
+		}, func(ctx context.Context, cl *api.Client, args []string) error {
 			return a.findMessages(ctx, cl, args[0], &o)
 		}),
 		a.verb("show TOPIC ID", "Show a message's delivery state in each group", `With --verify, every node reads the message from its own disk, and the sizes and checksums are compared.
@@ -78,7 +78,7 @@ The exit code is 4 if they differ or a node does not respond.`, `
 			tercet message show orders ID --verify
 			tercet message show orders ID -o json | jq .groups`, cobra.ExactArgs(2), func(f *pflag.FlagSet) {
 			f.BoolVar(&verify, "verify", false, "read the message from every zone and compare")
-		}, func(ctx context.Context, cl *client.Client, args []string) error {
+		}, func(ctx context.Context, cl *api.Client, args []string) error {
 			s, err := cl.Story(ctx, args[0], args[1], verify)
 			if err != nil {
 				return err
@@ -95,7 +95,7 @@ The exit code is 4 if they differ or a node does not respond.`, `
 			tercet message cancel orders ID
 			tercet message cancel orders ID1 ID2
 			tercet message list orders --state delayed -o json | jq -r .messageId | xargs tercet message cancel orders`, cobra.MinimumNArgs(2), nil,
-			func(ctx context.Context, cl *client.Client, args []string) error {
+			func(ctx context.Context, cl *api.Client, args []string) error {
 				return eachOf(args[1:], func(id string) error { return cl.CancelDelayed(ctx, args[0], id) })
 			}),
 		a.verb("move TOPIC ID...", "Reschedule delayed messages", `The delay counts from now; 0s makes a message deliverable at once. It cannot outlast the message's
@@ -106,7 +106,7 @@ retention.`, `
 			delay = -1
 			f.Var((*cli.LongDuration)(&delay), "delay", "how long from now until the message is visible (required)")
 			f.Lookup("delay").DefValue = "0" // a zero is not shown as a default
-		}, func(ctx context.Context, cl *client.Client, args []string) error {
+		}, func(ctx context.Context, cl *api.Client, args []string) error {
 			if delay < 0 {
 				return cli.Usage(errors.New("--delay is required; 0s delivers at once"))
 			}
@@ -129,7 +129,7 @@ func eachOf(ids []string, do func(id string) error) (failure error) {
 }
 
 // findMessages prints messages page by page.
-func (a *app) findMessages(ctx context.Context, cl *client.Client, topic string, o *findFlags) error {
+func (a *app) findMessages(ctx context.Context, cl *api.Client, topic string, o *findFlags) error {
 	options, err := o.options()
 	if err != nil {
 		return err
@@ -238,7 +238,7 @@ func (o *parkedFlags) change(ids []string) (c wire.ParkedChange, err error) {
 	if err != nil {
 		return c, err
 	}
-	c.Since, c.Until = client.TimeText(since), client.TimeText(until)
+	c.Since, c.Until = api.TimeText(since), api.TimeText(until)
 	return c, nil
 }
 
@@ -246,8 +246,8 @@ func (a *app) parkedCommand() *cobra.Command {
 	var o findFlags
 	var reason string
 	var redrive, drop parkedFlags
-	change := func(flags *parkedFlags, done string, do func(*client.Client, context.Context, string, string, wire.ParkedChange) (wire.ParkedChanged, error)) func(context.Context, *client.Client, []string) error {
-		return func(ctx context.Context, cl *client.Client, args []string) error {
+	change := func(flags *parkedFlags, done string, do func(*api.Client, context.Context, string, string, wire.ParkedChange) (wire.ParkedChanged, error)) func(context.Context, *api.Client, []string) error {
+		return func(ctx context.Context, cl *api.Client, args []string) error {
 			what, err := flags.change(args[2:])
 			if err != nil {
 				return err
@@ -278,7 +278,7 @@ func (a *app) parkedCommand() *cobra.Command {
 			tercet parked list orders billing -o json | jq -r .lastError | sort | uniq -c`, cobra.ExactArgs(2), func(f *pflag.FlagSet) {
 			f.StringVar(&reason, "error", "", "only dead letters whose last error contains this `text`")
 			o.times(f, "parked")
-		}, func(ctx context.Context, cl *client.Client, args []string) error {
+		}, func(ctx context.Context, cl *api.Client, args []string) error {
 			options, err := o.options()
 			if err != nil {
 				return err
@@ -300,10 +300,10 @@ each gets --max-deliveries new attempts.`, `
 			tercet parked redrive orders billing ID1 ID2`, cobra.MinimumNArgs(2), func(f *pflag.FlagSet) {
 			redrive.register(f)
 			f.IntVar(&redrive.rate, "rate", 0, "`messages` a second (default: all at once)")
-		}, change(&redrive, "redriven", (*client.Client).Redrive)),
+		}, change(&redrive, "redriven", (*api.Client).Redrive)),
 		a.verb("drop TOPIC GROUP [ID...]", "Discard dead letters permanently", "Select dead letters by ID, with the filter flags, or with --all.", `
 			tercet parked drop orders billing --until 168h --dry-run
 			tercet parked drop orders billing --all
-			tercet parked drop orders billing ID1 ID2`, cobra.MinimumNArgs(2), drop.register, change(&drop, "dropped", (*client.Client).DropParked)),
+			tercet parked drop orders billing ID1 ID2`, cobra.MinimumNArgs(2), drop.register, change(&drop, "dropped", (*api.Client).DropParked)),
 	)
 }

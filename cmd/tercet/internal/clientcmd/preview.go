@@ -62,7 +62,7 @@ func (m *manifest) moveToPreview(file string, getenv func(string) (string, bool)
 
 // checkPreview refuses a preview that overlaps another application's subscriptions or schedules, as
 // far as the token shows them. The server checks each subscription against all others.
-func checkPreview(ctx context.Context, cl *client.Client, source string) error {
+func checkPreview(ctx context.Context, cl *api.Client, source string) error {
 	_, prefix := preview.Of(source)
 	if prefix == "" {
 		return nil

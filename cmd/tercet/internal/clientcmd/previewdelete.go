@@ -34,7 +34,7 @@ If it is interrupted, run it again. The exit code is 3 if nothing is left. See d
 				f.StringVar(&again, "confirm", "", "repeat the preview's `name`; this cannot be undone")
 				f.StringVarP(&file, "file", "f", "", "manifest `file` of the project (default: tercet.yaml or tercet.yml, if it is here)")
 			},
-			func(ctx context.Context, cl *client.Client, args []string) error {
+			func(ctx context.Context, cl *api.Client, args []string) error {
 				return a.deletePreview(ctx, cl, args[0], again, file)
 			}))
 }
@@ -50,7 +50,7 @@ type previewPart struct {
 	delete func(ctx context.Context, name string) error
 }
 
-func (a *app) deletePreview(ctx context.Context, cl *client.Client, name, again, file string) error {
+func (a *app) deletePreview(ctx context.Context, cl *api.Client, name, again, file string) error {
 	prefix, err := preview.Prefix(name)
 	if err != nil {
 		return cli.Usage(err)
@@ -92,7 +92,7 @@ func (a *app) deletePreview(ctx context.Context, cl *client.Client, name, again,
 
 // unlessOlderRelease ignores the error of a node that lacks a route.
 func unlessOlderRelease(err error) error {
-	if e, ok := errors.AsType[*client.Error](err); ok && (e.Status == http.StatusMethodNotAllowed || e.Status == http.StatusNotFound) {
+	if e, ok := errors.AsType[*api.Error](err); ok && (e.Status == http.StatusMethodNotAllowed || e.Status == http.StatusNotFound) {
 		return nil
 	}
 	return err
@@ -115,7 +115,7 @@ func (a *app) deleteParts(ctx context.Context, parts []previewPart, dryRun bool)
 }
 
 // previewUsers returns what would create a preview's topics again: its tokens, schedules and subscriptions.
-func (a *app) previewUsers(ctx context.Context, cl *client.Client, prefix string) (parts []previewPart, _ error) {
+func (a *app) previewUsers(ctx context.Context, cl *api.Client, prefix string) (parts []previewPart, _ error) {
 	tokens, err := cl.Tokens(ctx)
 	if errors.Is(err, errs.Of(errs.Forbidden)) {
 		a.Note("warning: the preview's tokens stay, because revoking them needs the scope admin without a topic restriction")
@@ -147,7 +147,7 @@ func (a *app) previewUsers(ctx context.Context, cl *client.Client, prefix string
 	return parts, err
 }
 
-func previewTopics(ctx context.Context, cl *client.Client, prefix string) (parts []previewPart, _ error) {
+func previewTopics(ctx context.Context, cl *api.Client, prefix string) (parts []previewPart, _ error) {
 	for after := prefix[:len(prefix)-1]; ; {
 		page, err := cl.TopicsOfAllCells(ctx, after, 1000)
 		if err != nil {

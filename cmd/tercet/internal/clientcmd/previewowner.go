@@ -15,7 +15,7 @@ import (
 )
 
 // checkPreviewOwner returns an error if the project's manifest names a source, and a preview is known to have another.
-func (a *app) checkPreviewOwner(ctx context.Context, cl *client.Client, name, file string, parts []previewPart) error {
+func (a *app) checkPreviewOwner(ctx context.Context, cl *api.Client, name, file string, parts []previewPart) error {
 	own, err := a.projectSource(file)
 	if own == "" || err != nil {
 		return cli.Usage(err)

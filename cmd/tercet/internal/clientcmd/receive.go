@@ -110,11 +110,11 @@ TERCET_URL, which overrides TERCET_SERVER, and TERCET_PREVIEW.`,
 			}
 			if o.worker {
 				o.PreferWorkerURL(a.Getenv)
-				return a.App.WithClient(&o.Connection, func(ctx context.Context, cl *client.Client, args []string) error {
+				return a.App.WithClient(&o.Connection, func(ctx context.Context, cl *api.Client, args []string) error {
 					return a.work(ctx, cl, args[0], &o)
 				})(cmd, args)
 			}
-			return a.WithClient(&o.Connection, func(ctx context.Context, cl *client.Client, args []string) error {
+			return a.WithClient(&o.Connection, func(ctx context.Context, cl *api.Client, args []string) error {
 				return a.receive(ctx, cl, args[0], &o)
 			})(cmd, args)
 		},
@@ -153,7 +153,7 @@ func (o *receiveOptions) settles() bool { return o.ack || o.exec != "" }
 
 type receiver struct {
 	app    *app
-	client *client.Client
+	client *api.Client
 	topic  string
 	o      *receiveOptions
 
@@ -183,7 +183,7 @@ type receiver struct {
 	limitsKeys func() bool
 }
 
-func (a *app) receive(ctx context.Context, cl *client.Client, topic string, o *receiveOptions) error {
+func (a *app) receive(ctx context.Context, cl *api.Client, topic string, o *receiveOptions) error {
 	if err := o.check(); err != nil {
 		return err
 	}
@@ -294,11 +294,11 @@ func (r *receiver) work(ctx context.Context) error {
 			return nil
 		}
 		heldBefore := r.held.Load() > 0 && wait == 0 // a long poll sees the acknowledgements that arrive meanwhile
-		ds, err := r.client.Receive(ctx, r.topic, r.o.group, client.ReceiveOptions{
+		ds, err := r.client.Receive(ctx, r.topic, r.o.group, api.ReceiveOptions{
 			Max: n, Visibility: r.o.lease, Wait: wait, Latest: r.o.latest,
 		})
 		if err != nil {
-			if e, ok := errors.AsType[*client.Error](err); ok && e.Outcome == errs.Unknown {
+			if e, ok := errors.AsType[*api.Error](err); ok && e.Outcome == errs.Unknown {
 				r.lose() // an attempt before may have leased what fills the group now
 			}
 			switch {
@@ -408,7 +408,7 @@ func (r *receiver) outstanding(ctx context.Context, waited bool) bool {
 }
 
 // handle prints or executes the messages of one answer.
-func (r *receiver) handle(ctx context.Context, ds *client.Deliveries) (n int, err error) {
+func (r *receiver) handle(ctx context.Context, ds *api.Deliveries) (n int, err error) {
 	messages, broken := ds.All()
 	switch {
 	case ctx.Err() != nil:
@@ -436,7 +436,7 @@ func (r *receiver) handle(ctx context.Context, ds *client.Deliveries) (n int, er
 
 // showAll prints messages and, with --ack, acknowledges them. Whoever reads the output may take longer than a lease for them:
 // then the leases are extended until the last one is printed.
-func (r *receiver) showAll(ctx context.Context, messages []*client.Delivery) (n int, err error) {
+func (r *receiver) showAll(ctx context.Context, messages []*api.Delivery) (n int, err error) {
 	if len(messages) == 0 {
 		return 0, nil
 	}
@@ -492,7 +492,7 @@ func (r *receiver) acknowledge(receipts []string) {
 	})
 }
 
-func (r *receiver) show(d *client.Delivery) error {
+func (r *receiver) show(d *api.Delivery) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.received++
@@ -515,7 +515,7 @@ func writeLine(w io.Writer, body []byte) error {
 }
 
 // wireMessage is a delivery as the HTTP API writes it.
-func wireMessage(d *client.Delivery) wire.Message {
+func wireMessage(d *api.Delivery) wire.Message {
 	m := wire.Message{
 		MessageID: d.ID, ReceiptHandle: d.Receipt, DeliveryCount: d.Count, ContentType: d.ContentType, Body: d.Body,
 		Timestamp: d.Timestamp.UTC().Format(wire.TimeFormat),
@@ -534,7 +534,7 @@ func wireMessage(d *client.Delivery) wire.Message {
 
 // run executes the command for one message and settles it by the exit status. A message whose command failed comes again
 // after the time of a lease: every delivery is an attempt, and a run ends when only messages are left that just failed.
-func (r *receiver) run(ctx context.Context, d *client.Delivery) error {
+func (r *receiver) run(ctx context.Context, d *api.Delivery) error {
 	r.mu.Lock()
 	r.received++
 	r.mu.Unlock()
@@ -573,7 +573,7 @@ func (r *receiver) run(ctx context.Context, d *client.Delivery) error {
 	if !r.o.rejects(failure) {
 		err = r.client.Release(context.Background(), r.topic, r.o.group, d.Receipt, delay, failure.Error())
 	} else if rejected, err = r.client.Reject(context.Background(), r.topic, r.o.group, d.Receipt, delay, failure.Error()); err == nil && !rejected {
-		r.app.Note("WARNING: %s", client.NotRejected)
+		r.app.Note("WARNING: %s", api.NotRejected)
 	}
 	r.app.Note("message %s, delivery %d: %s; %s", d.ID, d.Count, failure, map[bool]string{false: "released", true: "rejected"}[rejected])
 	if err != nil {
@@ -583,7 +583,7 @@ func (r *receiver) run(ctx context.Context, d *client.Delivery) error {
 }
 
 // execProcess returns the process of --exec for one message.
-func (a *app) execProcess(ctx context.Context, o *receiveOptions, topic string, d *client.Delivery) *exec.Cmd {
+func (a *app) execProcess(ctx context.Context, o *receiveOptions, topic string, d *api.Delivery) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "sh", "-c", o.exec)
 	cmd.Stdin = bytes.NewReader(d.Body)
 	cmd.Stdout, cmd.Stderr = a.Out, a.Err

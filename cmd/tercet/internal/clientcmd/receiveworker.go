@@ -37,7 +37,7 @@ func (o *receiveOptions) checkWorker(given func(flag string) bool) error {
 }
 
 // work is `tercet receive --worker`. ctx ends with the first signal.
-func (a *app) work(ctx context.Context, cl *client.Client, topic string, o *receiveOptions) error {
+func (a *app) work(ctx context.Context, cl *api.Client, topic string, o *receiveOptions) error {
 	prefix, err := previewPrefix(a.Getenv)
 	if err != nil {
 		return cli.Usage(err)
@@ -64,7 +64,7 @@ func (a *app) work(ctx context.Context, cl *client.Client, topic string, o *rece
 		Concurrency: o.parallel, Lease: o.lease, ShutdownTimeout: o.shutdownTimeout,
 		Log:     slog.New(slog.NewTextHandler(a.Err, nil)),
 		Timeout: o.execTimeout, CancelTimeout: execPatience + worker.CancelTimeoutDefault, PreviewPrefix: prefix,
-		Handle: func(job context.Context, d *client.Delivery) error {
+		Handle: func(job context.Context, d *api.Delivery) error {
 			job, cancel := context.WithCancel(job)
 			defer cancel()
 			defer context.AfterFunc(aborted, cancel)()
@@ -76,11 +76,11 @@ func (a *app) work(ctx context.Context, cl *client.Client, topic string, o *rece
 				err = runHandler(job, a.execProcess(job, o, topic, d), aborted.Done())
 			}
 			if job.Err() == nil && o.rejects(err) {
-				return client.Final(err)
+				return api.Final(err)
 			}
 			return err
 		},
-		RetryDelay: func(d *client.Delivery, _ error) time.Duration {
+		RetryDelay: func(d *api.Delivery, _ error) time.Duration {
 			if aborted.Err() != nil {
 				return 0
 			}

@@ -26,7 +26,7 @@ tercet parked list tercet:deferred:REGION relocation.`, `
 			tercet region status
 			tercet region status --server http://127.0.0.1:7311
 			tercet region status -o json | jq '.neighbours[].deferred'`, cobra.NoArgs, nil,
-			func(ctx context.Context, cl *client.Client, _ []string) error {
+			func(ctx context.Context, cl *api.Client, _ []string) error {
 				regions, err := cl.Regions(ctx)
 				if err != nil {
 					return err
@@ -44,7 +44,7 @@ this command in the topic's home region. The topic need not exist.`, `
 	return cmd
 }
 
-func (a *app) residency(ctx context.Context, cl *client.Client, args []string) error {
+func (a *app) residency(ctx context.Context, cl *api.Client, args []string) error {
 	set := ""
 	if len(args) > 1 {
 		set = args[1]

@@ -20,32 +20,32 @@ import (
 
 // routeCommands returns the subcommands of `tercet topic` that choose a topic's cells.
 func (a *app) routeCommands() []*cobra.Command {
-	change := func(use, short, long string, do func(*client.Client, context.Context, string) (wire.TopicRoute, error)) *cobra.Command {
+	change := func(use, short, long string, do func(*api.Client, context.Context, string) (wire.TopicRoute, error)) *cobra.Command {
 		return a.verb(use+" TOPIC", short, long, fmt.Sprintf(`
 			tercet topic %[1]s orders
 			tercet topic %[1]s orders --server http://127.0.0.1:7311
 			tercet topic %[1]s orders -o json | jq .open`, use), cobra.ExactArgs(1), nil,
-			func(ctx context.Context, cl *client.Client, args []string) error {
+			func(ctx context.Context, cl *api.Client, args []string) error {
 				return a.printRoute(do(cl, ctx, args[0]))
 			})
 	}
 	const stay = `Stored messages stay in their cells, and consumers keep receiving them. If a guarantee of the topic could
 not be kept, the command gives the reason and exits with 4.`
 	return []*cobra.Command{
-		change("spread", "Spread a topic's new messages over all cells", stay, (*client.Client).SpreadTopic),
+		change("spread", "Spread a topic's new messages over all cells", stay, (*api.Client).SpreadTopic),
 		a.verb("move TOPIC CELL", "Send a topic's new messages to one cell", stay, `
 			tercet topic move orders 1
 			tercet topic move orders 0 --server http://127.0.0.1:7311
 			tercet topic move orders 1 -o json | jq .draining`, cobra.ExactArgs(2), nil,
-			func(ctx context.Context, cl *client.Client, args []string) error {
+			func(ctx context.Context, cl *api.Client, args []string) error {
 				id, err := parseCell(args[1])
 				if err != nil {
 					return err
 				}
 				return a.printRoute(cl.MoveTopic(ctx, args[0], id))
 			}),
-		change("pin", "Keep the balancer from moving a topic to other cells", "", (*client.Client).PinTopic),
-		change("unpin", "Let the balancer move a topic again", "", (*client.Client).UnpinTopic),
+		change("pin", "Keep the balancer from moving a topic to other cells", "", (*api.Client).PinTopic),
+		change("unpin", "Let the balancer move a topic again", "", (*api.Client).UnpinTopic),
 	}
 }
 
@@ -103,13 +103,13 @@ func cellList(ids []int) string {
 
 // unavailable reports whether a request failed because no server could serve it.
 func unavailable(err error) bool {
-	e, ok := errors.AsType[*client.Error](err)
+	e, ok := errors.AsType[*api.Error](err)
 	return ok && (e.Status == 0 || e.Status == http.StatusServiceUnavailable)
 }
 
 // showWithRoute prints a topic or group, and in an installation with cells also the topic's route. read returns the document with the
 // given route in it. While one of the topic's cells is down there are no counts, so it prints only the route and fails.
-func (a *app) showWithRoute(ctx context.Context, cl *client.Client, topic string, read func(*wire.TopicRoute) (any, error)) error {
+func (a *app) showWithRoute(ctx context.Context, cl *api.Client, topic string, read func(*wire.TopicRoute) (any, error)) error {
 	route, err := cl.Route(ctx, topic)
 	if unavailable(err) {
 		return err // the next request would wait as long again
@@ -147,7 +147,7 @@ func (a *app) showWithRoute(ctx context.Context, cl *client.Client, topic string
 	})
 }
 
-func (a *app) showTopic(ctx context.Context, cl *client.Client, args []string) error {
+func (a *app) showTopic(ctx context.Context, cl *api.Client, args []string) error {
 	return a.showWithRoute(ctx, cl, args[0], func(route *wire.TopicRoute) (any, error) {
 		t, err := cl.Topic(ctx, args[0])
 		return struct {
@@ -157,7 +157,7 @@ func (a *app) showTopic(ctx context.Context, cl *client.Client, args []string) e
 	})
 }
 
-func (a *app) showGroup(ctx context.Context, cl *client.Client, args []string) error {
+func (a *app) showGroup(ctx context.Context, cl *api.Client, args []string) error {
 	return a.showWithRoute(ctx, cl, args[0], func(route *wire.TopicRoute) (any, error) {
 		g, err := a.labelled(cl.GroupRates(ctx, args[0], args[1]))
 		return struct {

@@ -70,7 +70,7 @@ given, but a paused one stays paused.
 			return cobra.ExactArgs(1)(cmd, args)
 		},
 	}
-	cmd.RunE = a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+	cmd.RunE = a.WithClient(&c, func(ctx context.Context, cl *api.Client, args []string) error {
 		if cmd.Flags().Changed("paused") {
 			o.spec.Paused = &o.paused
 		}
@@ -170,7 +170,7 @@ func (a *app) scheduleList() *cobra.Command {
 			tercet schedule list -o json | jq -r 'select(.state=="failing") | .name'
 			tercet schedule list -o json | jq -r 'select(.topic=="reports") | .name'`),
 		Args: cobra.NoArgs,
-		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, _ []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *api.Client, _ []string) error {
 			all, err := cl.Schedules(ctx)
 			if err != nil {
 				return err
@@ -212,7 +212,7 @@ func (a *app) scheduleShow() *cobra.Command {
 			tercet schedule show weekly-report -o json | jq -r .body
 			tercet schedule show weekly-report -o json | jq -r '.next[0]'`),
 		Args: cobra.ExactArgs(1),
-		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *api.Client, args []string) error {
 			s, err := cl.Schedule(ctx, args[0])
 			if err != nil {
 				return err
@@ -263,14 +263,14 @@ func showSchedule(w io.Writer, s *wire.Schedule) error {
 }
 
 // forEachSchedule completes a command that acts on each named schedule in turn, and stops at the first error.
-func (a *app) forEachSchedule(cmd *cobra.Command, act func(ctx context.Context, cl *client.Client, name string) error) *cobra.Command {
+func (a *app) forEachSchedule(cmd *cobra.Command, act func(ctx context.Context, cl *api.Client, name string) error) *cobra.Command {
 	var c cli.Connection
 	cmd.Example = cli.Examples(fmt.Sprintf(`
 		tercet schedule %[1]s weekly-report
 		tercet schedule %[1]s weekly-report sync
 		tercet schedule list -o json | jq -r 'select(.topic=="reports") | .name' | xargs tercet schedule %[1]s`, cmd.Name()))
 	cmd.Args = cobra.MinimumNArgs(1)
-	cmd.RunE = a.WithClient(&c, func(ctx context.Context, cl *client.Client, names []string) error {
+	cmd.RunE = a.WithClient(&c, func(ctx context.Context, cl *api.Client, names []string) error {
 		for _, name := range names {
 			if err := act(ctx, cl, name); err != nil {
 				return err
@@ -294,8 +294,8 @@ func (a *app) scheduleResume() *cobra.Command {
 	return a.forEachSchedule(&cobra.Command{Use: "resume NAME...", Short: "Resume schedules from their next tick"}, a.setSchedulePaused(false, "resumed"))
 }
 
-func (a *app) setSchedulePaused(paused bool, outcome string) func(context.Context, *client.Client, string) error {
-	return func(ctx context.Context, cl *client.Client, name string) error {
+func (a *app) setSchedulePaused(paused bool, outcome string) func(context.Context, *api.Client, string) error {
+	return func(ctx context.Context, cl *api.Client, name string) error {
 		s, err := cl.SetSchedulePaused(ctx, name, paused)
 		if err != nil {
 			return err
@@ -309,7 +309,7 @@ func (a *app) scheduleRun() *cobra.Command {
 		Use:   "run NAME...",
 		Short: "Publish a schedule's message now",
 		Long:  "Publishes one extra message and prints its ID. It works while the schedule is paused, and does not change\nthe next times.",
-	}, func(ctx context.Context, cl *client.Client, name string) error {
+	}, func(ctx context.Context, cl *api.Client, name string) error {
 		run, err := cl.RunSchedule(ctx, name)
 		if err != nil {
 			return err
@@ -323,7 +323,7 @@ func (a *app) scheduleDelete() *cobra.Command {
 		Use:   "delete NAME...",
 		Short: "Delete schedules",
 		Long:  "Deletes schedules. The messages that they have published stay in their topics.",
-	}, func(ctx context.Context, cl *client.Client, name string) error {
+	}, func(ctx context.Context, cl *api.Client, name string) error {
 		err := cl.DeleteSchedule(ctx, name)
 		if err == nil {
 			a.Note("deleted %s", name)

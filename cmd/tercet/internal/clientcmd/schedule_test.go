@@ -36,7 +36,7 @@ func (c terminal) schedule(name string) (s wire.Schedule) {
 
 func TestScheduleCommands(t *testing.T) {
 	c := wholeNode(t)
-	cl, err := client.New(client.Options{Servers: []string{c.url}})
+	cl, err := api.New(api.Options{Servers: []string{c.url}})
 	if err != nil {
 		t.Fatal(err)
 	}

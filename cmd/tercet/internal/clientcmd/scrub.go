@@ -46,7 +46,7 @@ a node could not be checked.`,
 			tercet cluster scrub --status
 			tercet cluster scrub -o json | jq '.nodes[].repairs'`),
 		Args: cobra.NoArgs,
-		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, _ []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *api.Client, _ []string) error {
 			get := cl.Scrubs
 			if !status {
 				get = func(ctx context.Context) (wire.Scrubs, error) { return a.runScrubs(ctx, cl) }
@@ -77,7 +77,7 @@ func notBefore(a, b string) bool {
 }
 
 // runScrubs starts a pass on every node and waits for them. The result lists only the repairs made since.
-func (a *app) runScrubs(ctx context.Context, cl *client.Client) (wire.Scrubs, error) {
+func (a *app) runScrubs(ctx context.Context, cl *api.Client) (wire.Scrubs, error) {
 	started, err := cl.StartScrubs(ctx)
 	if err != nil {
 		return started, err
@@ -126,7 +126,7 @@ func (a *app) runScrubs(ctx context.Context, cl *client.Client) (wire.Scrubs, er
 }
 
 // diverged reports whether a member has diverged, and so will not return by itself once it has stopped.
-func diverged(ctx context.Context, cl *client.Client, id string) bool {
+func diverged(ctx context.Context, cl *api.Client, id string) bool {
 	c, _ := cl.Cluster(ctx)
 	return slices.ContainsFunc(c.Nodes, func(n wire.ClusterNode) bool { return n.ID == id && n.Divergence != "" })
 }

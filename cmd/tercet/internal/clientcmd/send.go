@@ -92,7 +92,7 @@ are added. A line whose number has changed is stored again.`,
 			tercet send orders --jsonl --key-field orderId < orders.jsonl
 			tercet send orders '{"id": 2}' --durability all -o json`),
 		Args: cobra.RangeArgs(1, 2),
-		RunE: a.WithClient(&o.Connection, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&o.Connection, func(ctx context.Context, cl *api.Client, args []string) error {
 			if err := a.checkPreviewTopic(args[0]); err != nil {
 				return err
 			}
@@ -141,8 +141,8 @@ are added. A line whose number has changed is stored again.`,
 }
 
 // message checks the flags and returns a message without body.
-func (o *sendOptions) message() (client.Message, client.Durability, error) {
-	m := client.Message{ContentType: o.contentType, Retention: o.retention, Delay: o.delay, Deployment: o.deployment}
+func (o *sendOptions) message() (api.Message, api.Durability, error) {
+	m := api.Message{ContentType: o.contentType, Retention: o.retention, Delay: o.delay, Deployment: o.deployment}
 	var invalid problems.List
 	if o.deployment != "" {
 		invalid.Wrap("--deployment", settings.Groups.Find("deploymentId").Check(settings.Value{Names: []string{o.deployment}}))
@@ -183,8 +183,8 @@ func (o *sendOptions) message() (client.Message, client.Durability, error) {
 	default:
 		invalid.Addf("--residency %q: want strict or failover", o.residency)
 	}
-	switch d := client.Durability(o.durability); d {
-	case client.Default, client.InSync, client.All:
+	switch d := api.Durability(o.durability); d {
+	case api.Default, api.InSync, api.All:
 	default:
 		invalid.Addf("--durability %q: want in-sync or all", o.durability)
 	}
@@ -211,10 +211,10 @@ func (o *sendOptions) message() (client.Message, client.Durability, error) {
 	invalid.AddIf(o.messageKeyField != "" && (!o.jsonl || o.messageKey != ""), "--message-key-field needs --jsonl, and excludes --message-key")
 	invalid.AddIf(o.batch < 1 || o.batch > limits.BatchMessagesMax, "--batch %d: want 1 to %d", o.batch, limits.BatchMessagesMax)
 	invalid.AddIf(o.inflight < 1 || o.inflight > 256, "--inflight %d: want 1 to 256", o.inflight)
-	return m, client.Durability(o.durability), cli.Usage(invalid.Err())
+	return m, api.Durability(o.durability), cli.Usage(invalid.Err())
 }
 
-func (a *app) sendOne(ctx context.Context, cl *client.Client, args []string, o *sendOptions) error {
+func (a *app) sendOne(ctx context.Context, cl *api.Client, args []string, o *sendOptions) error {
 	m, durability, err := o.message()
 	if err != nil {
 		return err
@@ -240,7 +240,7 @@ func (a *app) sendOne(ctx context.Context, cl *client.Client, args []string, o *
 	}
 	m.Key, m.Fresh = cmp.Or(o.key, cellhttp.GenerateKey()), o.key == ""
 	id, stored, err := cl.Send(ctx, args[0], m, durability)
-	if e, ok := errors.AsType[*client.Error](err); ok && e.Outcome == errs.Unknown && o.key == "" {
+	if e, ok := errors.AsType[*api.Error](err); ok && e.Outcome == errs.Unknown && o.key == "" {
 		a.Note("send it again with --idempotency-key %s to avoid a duplicate", shell.Word(m.Key))
 	}
 	if err != nil {

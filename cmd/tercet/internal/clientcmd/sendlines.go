@@ -77,10 +77,10 @@ func (s *sentLines) text() string {
 
 type lineSender struct {
 	app        *app
-	client     *client.Client
+	client     *api.Client
 	topic      string
-	form       client.Message
-	durability client.Durability
+	form       api.Message
+	durability api.Durability
 	// run begins the keys of the lines, unless keyField names the field that holds them.
 	run, keyField string
 	// messageKeyField names the field that holds each line's message key.
@@ -96,7 +96,7 @@ type lineSender struct {
 	warned  sync.Once
 }
 
-func (a *app) sendLines(ctx context.Context, cl *client.Client, topic string, o *sendOptions) error {
+func (a *app) sendLines(ctx context.Context, cl *api.Client, topic string, o *sendOptions) error {
 	form, durability, err := o.message()
 	if err != nil {
 		return err
@@ -372,7 +372,7 @@ const linesAgainAfter = 200 * time.Millisecond
 // is not known to have been stored. Lines of which only that is true while others of the batch are stored are sent again here.
 func (s *lineSender) send(ctx context.Context, batch []line) {
 	for begun, form := time.Now(), s.form; len(batch) > 0; form.Fresh = false {
-		messages := make([]client.Message, len(batch))
+		messages := make([]api.Message, len(batch))
 		for i, l := range batch {
 			messages[i] = withKey(form, l.messageKey)
 			messages[i].Key, messages[i].Body = l.key, l.body
@@ -395,7 +395,7 @@ func (s *lineSender) send(ctx context.Context, batch []line) {
 }
 
 // tally takes note of the results of a batch. It returns the lines that are to be sent again, and why.
-func (s *lineSender) tally(batch []line, results []client.SentMessage, stored client.Stored) (again []line, why error) {
+func (s *lineSender) tally(batch []line, results []api.SentMessage, stored api.Stored) (again []line, why error) {
 	if stored.Warning != "" {
 		s.warned.Do(func() { s.app.Note("warning for the batch at line %d: %s", batch[0].number, stored.Warning) })
 	}

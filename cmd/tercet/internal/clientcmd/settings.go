@@ -16,12 +16,12 @@ import (
 // settingFlag is the flag of one setting. It stores its value in given, and leaves the range check to the server.
 type settingFlag struct {
 	setting *settings.Setting
-	given   client.Settings
+	given   api.Settings
 }
 
 // settingFlags returns the settings that the command line will give, and a function that registers their flags.
-func settingFlags(table settings.Table, zero string) (client.Settings, func(*pflag.FlagSet)) {
-	given := client.Settings{}
+func settingFlags(table settings.Table, zero string) (api.Settings, func(*pflag.FlagSet)) {
+	given := api.Settings{}
 	return given, func(flags *pflag.FlagSet) {
 		for _, s := range table {
 			switch {

@@ -52,7 +52,7 @@ func (a *app) ackCommand() *cobra.Command {
 			tercet receive orders --group billing -o json | jq -r .receiptHandle | xargs tercet ack orders --group billing
 			tercet ack orders --group billing RECEIPT1 RECEIPT2 -o json`),
 		Args: cobra.MinimumNArgs(2),
-		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *api.Client, args []string) error {
 			return a.settleEach(args[1:], func(receipt string) (string, error) {
 				return "acknowledged", cl.Acknowledge(ctx, args[0], group, receipt)
 			})
@@ -83,7 +83,7 @@ With --reject the error is final, and the messages become dead letters at once. 
 			tercet release orders RECEIPT --delay 5m --reason 'no stock'
 			tercet release orders RECEIPT --reject --reason 'no such customer'`),
 		Args: cobra.MinimumNArgs(2),
-		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *api.Client, args []string) error {
 			if delay < 0 || delay > limits.RaisedRetentionMax {
 				return cli.Usage(fmt.Errorf("--delay %s: want 0s to %s", delay, limits.RaisedRetentionMax))
 			}
@@ -96,7 +96,7 @@ With --reject the error is final, and the messages become dead letters at once. 
 				}
 				rejected, err := cl.Reject(ctx, args[0], group, receipt, delay, reason)
 				if err == nil && !rejected {
-					a.Note("WARNING: %s", client.NotRejected)
+					a.Note("WARNING: %s", api.NotRejected)
 					return "released", nil
 				}
 				return "rejected", err
@@ -126,7 +126,7 @@ outlast the message's retention.`,
 			tercet extend orders --lease 10s RECEIPT
 			tercet extend orders --lease 1h RECEIPT1 RECEIPT2 -o json`),
 		Args: cobra.MinimumNArgs(2),
-		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *api.Client, args []string) error {
 			if lease < time.Second || lease > limits.VisibilityMax {
 				return cli.Usage(fmt.Errorf("--lease %s: want 1s to %s", lease, limits.VisibilityMax))
 			}

@@ -91,7 +91,7 @@ only once. Your own secrets are read from files, to keep them out of the shell's
 			tercet subscription create 'order-*' --group audit --url https://app.example.com/audit --max-concurrency 8
 			tercet subscription create orders --group billing --url https://x.example.com/b --deployment dpl_1 -o json | jq -r .secret`),
 		Args: cobra.ExactArgs(1),
-		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *api.Client, args []string) error {
 			s.Topic = args[0]
 			if err := setSettings(&s, given); err != nil {
 				return cli.Usage(err)
@@ -174,7 +174,7 @@ func (a *app) subscriptionList() *cobra.Command {
 			tercet subscription list
 			tercet subscription list -o json | jq -r 'select(.state.breaker=="open") | .url'
 			tercet subscription list -o json | jq -r 'select(.source=="dev") | .id'`, cobra.NoArgs, nil,
-		func(ctx context.Context, cl *client.Client, _ []string) error {
+		func(ctx context.Context, cl *api.Client, _ []string) error {
 			all, err := cl.ListSubscriptions(ctx, a.Output == cli.OutputJSON)
 			if err != nil {
 				return err
@@ -213,7 +213,7 @@ func (a *app) subscriptionShow() *cobra.Command {
 			tercet subscription show sub_abc
 			tercet subscription show sub_abc -o json | jq .state
 			tercet subscription show sub_abc --server https://queue.example.com:7300`, cobra.ExactArgs(1), nil,
-		func(ctx context.Context, cl *client.Client, args []string) error {
+		func(ctx context.Context, cl *api.Client, args []string) error {
 			s, err := cl.Subscription(ctx, args[0])
 			if err != nil {
 				return err
@@ -320,7 +320,7 @@ a subscription that is created again resumes where this one stopped.`, `
 			tercet subscription delete sub_abc
 			tercet subscription delete sub_abc sub_def
 			tercet subscription list -o json | jq -r 'select(.deploymentId=="dpl_1") | .id' | xargs tercet subscription delete`, cobra.MinimumNArgs(1), nil,
-		func(ctx context.Context, cl *client.Client, args []string) error {
+		func(ctx context.Context, cl *api.Client, args []string) error {
 			for _, id := range args {
 				left := leftBehind(ctx, cl, id)
 				if err := cl.DeleteSubscription(ctx, id); err != nil {
@@ -348,7 +348,7 @@ secrets, so you can update the endpoint without failures.`,
 			tercet subscription rotate sub_abc --overlap 1h
 			tercet subscription rotate sub_abc --overlap 0s --secret-file new.txt`),
 		Args: cobra.ExactArgs(1),
-		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *api.Client, args []string) error {
 			if err := cli.WholeSeconds("--overlap", overlap); err != nil {
 				return err
 			}
@@ -394,7 +394,7 @@ that are pushed to its URL. Its own no longer count once it has retired.`,
 			tercet subscription drain dpl_1 -o json | jq .groups
 			tercet subscription drain dpl_1 --wait 10m && stop-old-deployment`),
 		Args: cobra.ExactArgs(1),
-		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *api.Client, args []string) error {
 			until := time.Now().Add(wait)
 			d, err := cl.DrainDeployment(ctx, args[0])
 			for err == nil && !d.Drained && !onlyParked(&d) && !unneeded(&d) && time.Now().Before(until) {

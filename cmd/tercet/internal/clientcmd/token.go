@@ -53,7 +53,7 @@ the old one.`,
 			tercet token create shop --scope publish:orders-* --scope receive:bills --requests-per-second 100
 			tercet token create ci --scope publish --value-file ./ci.token --ttl 720h -o json`),
 		Args: cobra.ExactArgs(1),
-		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *api.Client, args []string) error {
 			t.Name = args[0]
 			scopes, err := auth.ParseScopes(t.Scopes)
 			if err != nil {
@@ -86,7 +86,7 @@ the old one.`,
 			}
 			t.SHA256 = hash
 			created, err := cl.CreateToken(ctx, t)
-			if e, ok := errors.AsType[*client.Error](err); ok && e.Outcome == errs.Unknown && valueFile == "" {
+			if e, ok := errors.AsType[*api.Error](err); ok && e.Outcome == errs.Unknown && valueFile == "" {
 				// Every request may need it from now on.
 				a.Note("the token may or may not have been created; if it was, this is it: %s", secret)
 			}
@@ -127,7 +127,7 @@ func (a *app) tokenListCommand() *cobra.Command {
 			tercet token list
 			tercet token list --server http://127.0.0.1:7301
 			tercet token list -o json | jq -r '.tokens[].name'`, cobra.NoArgs, nil,
-		func(ctx context.Context, cl *client.Client, _ []string) error {
+		func(ctx context.Context, cl *api.Client, _ []string) error {
 			list, err := cl.Tokens(ctx)
 			if err != nil {
 				return err
@@ -182,7 +182,7 @@ authentication off.`,
 			tercet token revoke ci ci-2
 			tercet token revoke root --open`),
 		Args: cobra.MinimumNArgs(1),
-		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *api.Client, args []string) error {
 			return eachOf(args, func(name string) error { return cl.RevokeToken(ctx, name, open) })
 		}),
 	}

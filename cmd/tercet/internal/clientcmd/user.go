@@ -44,7 +44,7 @@ Adding users does not turn off access without a password; "tercet user set defau
 			tercet user set reader on nopass '%R~*' +@read +ping +select +info --server http://127.0.0.1:7301
 			tercet user set default off`),
 		Args: cobra.MinimumNArgs(2),
-		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *api.Client, args []string) error {
 			rules := args[1:]
 			if passwordFile != "" {
 				password, err := a.readSecret(ctx, passwordFile)
@@ -73,7 +73,7 @@ func (a *app) userListCommand() *cobra.Command {
 			tercet user list
 			tercet user list --server http://127.0.0.1:7301
 			tercet user list -o json | jq -r '.users[].name'`, cobra.NoArgs, nil,
-		func(ctx context.Context, cl *client.Client, _ []string) error {
+		func(ctx context.Context, cl *api.Client, _ []string) error {
 			list, err := cl.Users(ctx)
 			if err != nil {
 				return err
@@ -97,7 +97,7 @@ func (a *app) userShowCommand() *cobra.Command {
 			tercet user show alice
 			tercet user show alice -o json
 			tercet user show default --server http://127.0.0.1:7301`, cobra.ExactArgs(1), nil,
-		func(ctx context.Context, cl *client.Client, args []string) error {
+		func(ctx context.Context, cl *api.Client, args []string) error {
 			return a.printUser(cl.User(ctx, args[0]))
 		})
 }
@@ -108,7 +108,7 @@ user set default off".`, `
 			tercet user delete alice
 			tercet user delete alice bob
 			tercet user delete alice --server http://127.0.0.1:7301`, cobra.MinimumNArgs(1), nil,
-		func(ctx context.Context, cl *client.Client, args []string) error {
+		func(ctx context.Context, cl *api.Client, args []string) error {
 			return eachOf(args, func(name string) error { return cl.DeleteUser(ctx, name) })
 		})
 }

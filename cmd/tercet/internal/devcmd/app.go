@@ -55,7 +55,7 @@ func (o *devOptions) checkApp(getenv func(string) (string, bool)) error {
 }
 
 // followVercel runs the application, and keeps the subscriptions what the vercel.json says, until ctx ends.
-func (a *app) followVercel(ctx context.Context, cl *client.Client, o devOptions) {
+func (a *app) followVercel(ctx context.Context, cl *api.Client, o devOptions) {
 	secret, err := signingSecret(o.secretFile())
 	if err != nil {
 		a.Note("--app: %v", err)
@@ -85,7 +85,7 @@ func signingSecret(file string) (string, error) {
 }
 
 // applyVercel makes the subscriptions what the vercel.json says now.
-func (a *app) applyVercel(ctx context.Context, cl *client.Client, o devOptions, secret string) error {
+func (a *app) applyVercel(ctx context.Context, cl *api.Client, o devOptions, secret string) error {
 	subs, err := clientcmd.ReadVercel(o.vercelJSON, o.app, o.deployment, devSource, a.Note)
 	if err != nil {
 		return err

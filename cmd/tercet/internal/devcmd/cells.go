@@ -61,9 +61,9 @@ func (o *devOptions) checkCells() error {
 // joinCells adds the clusters after the first to the installation, waits until every node reaches them, and returns each cluster's
 // cell number. That is -1 for a cluster that is no cell and is not to be added.
 func (a *app) joinCells(ctx context.Context, clusters devClusters, o devOptions, token string) (numbers []int, err error) {
-	clients := make([]*client.Client, len(clusters))
+	clients := make([]*api.Client, len(clusters))
 	for i, c := range clusters {
-		if clients[i], err = client.New(client.Options{Servers: c.URLs(), Token: token, UserAgent: "tercet/" + a.Version, Patience: time.Minute}); err != nil {
+		if clients[i], err = api.New(api.Options{Servers: c.URLs(), Token: token, UserAgent: "tercet/" + a.Version, Patience: time.Minute}); err != nil {
 			return nil, err
 		}
 		defer clients[i].Close()
@@ -110,7 +110,7 @@ func (a *app) joinCells(ctx context.Context, clusters devClusters, o devOptions,
 }
 
 // awaitMembers waits until all three nodes of a cluster are in sync, which adding it needs.
-func awaitMembers(ctx context.Context, cl *client.Client) (wire.Cluster, error) {
+func awaitMembers(ctx context.Context, cl *api.Client) (wire.Cluster, error) {
 	for {
 		s, err := cl.Cluster(ctx)
 		if err != nil || s.Leader != "" && len(s.InSync) >= 3 {
@@ -123,7 +123,7 @@ func awaitMembers(ctx context.Context, cl *client.Client) (wire.Cluster, error) 
 }
 
 // awaitCells waits until each node of a cluster reaches the cells with the given numbers.
-func awaitCells(ctx context.Context, cl *client.Client, cluster *local.Cluster, numbers []int) error {
+func awaitCells(ctx context.Context, cl *api.Client, cluster *local.Cluster, numbers []int) error {
 	for _, url := range cluster.URLs() {
 		for {
 			view, err := cl.CellsAt(ctx, url)

@@ -19,7 +19,7 @@ const followEvery = 500 * time.Millisecond
 
 // follow prints a cluster's failed pushes, and runs the application or worker if there is one, until ctx ends.
 func (a *app) follow(ctx context.Context, cluster *local.Cluster, o devOptions, token string) {
-	cl, err := client.New(client.Options{Servers: cluster.URLs(), Token: token, UserAgent: "tercet/" + a.Version})
+	cl, err := api.New(api.Options{Servers: cluster.URLs(), Token: token, UserAgent: "tercet/" + a.Version})
 	if err != nil {
 		a.Note("%v", err)
 		return

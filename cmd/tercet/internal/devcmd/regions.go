@@ -164,7 +164,7 @@ func (d devClusters) wait(ctx context.Context, token string) (statuses []launch.
 
 // awaitNeighbours waits until a node has reached its neighbours. One that rejects it is not waited for: the node logs a warning.
 func awaitNeighbours(ctx context.Context, url, token string) error {
-	cl, err := client.New(client.Options{Servers: []string{url}, Token: token})
+	cl, err := api.New(api.Options{Servers: []string{url}, Token: token})
 	if err != nil {
 		return err
 	}

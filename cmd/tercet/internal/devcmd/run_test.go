@@ -35,7 +35,7 @@ func TestDevSaysHowToRestartItsCommand(t *testing.T) {
 // The push helper accepts only one URL.
 func TestDevGivesAWorkerOneURL(t *testing.T) {
 	enterProject(t, nil)
-	cl, err := client.New(client.Options{Servers: []string{"http://127.0.0.1:1", "http://127.0.0.1:2"}})
+	cl, err := api.New(api.Options{Servers: []string{"http://127.0.0.1:1", "http://127.0.0.1:2"}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -31,7 +31,7 @@ func (o *devOptions) checkWorker(getenv func(string) (string, bool)) error {
 }
 
 // followManifest runs the worker, and keeps the topics, groups and schedules what the manifest says, until ctx ends.
-func (a *app) followManifest(ctx context.Context, cl *client.Client, o devOptions) {
+func (a *app) followManifest(ctx context.Context, cl *api.Client, o devOptions) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	// TERCET_SERVER keeps the tercet commands of a handler away from the current context, which may be production.

@@ -48,7 +48,7 @@ func (c *cluster) ensureBackup(ctx context.Context, wait time.Duration) error {
 }
 
 func (c *cluster) hasBackup(ctx context.Context) (bool, error) {
-	var recorded struct{ Last *client.BackupRecord }
+	var recorded struct{ Last *api.BackupRecord }
 	body, err := c.client.ReadAt(ctx, c.client.Server(), "/v1/backup/last")
 	if err == nil {
 		err = json.Unmarshal(body, &recorded)

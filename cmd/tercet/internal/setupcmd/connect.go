@@ -21,7 +21,7 @@ import (
 type cluster struct {
 	*app
 	dir    *clusterdir.Dir
-	client *client.Client
+	client *api.Client
 }
 
 func (a *app) withCluster(ctx context.Context, d *clusterdir.Dir, f func(context.Context, *cluster) error) error {

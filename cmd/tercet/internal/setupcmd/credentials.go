@@ -66,7 +66,7 @@ func (a *app) rejectsToken(ctx context.Context, d *clusterdir.Dir, nodes bundle.
 	}
 	defer holder.Close()
 	_, err = holder.Cluster(ctx)
-	e, ok := errors.AsType[*client.Error](err)
+	e, ok := errors.AsType[*api.Error](err)
 	return ok && e.Status == http.StatusUnauthorized, nil
 }
 

@@ -112,7 +112,7 @@ func (c *cluster) awaitNodes(ctx context.Context, wait time.Duration) error {
 			if seen.advance(status) {
 				progressed = time.Now()
 			}
-			if e, ok := errors.AsType[*client.Error](err); ok && e.Status == http.StatusUnauthorized {
+			if e, ok := errors.AsType[*api.Error](err); ok && e.Status == http.StatusUnauthorized {
 				return fmt.Errorf("%s rejects %s: %w", n.Host, c.dir.Path(clusterdir.AdminToken), err)
 			} else if err != nil {
 				problems = errors.Join(problems, errors.New("  "+n.ID+" on "+n.Host+": "+err.Error())) // without its hint

@@ -24,7 +24,7 @@ type HTTP struct {
 	subject bench.Subject
 
 	// Open sets the rest.
-	api         *client.Client
+	api         *api.Client
 	status      wire.Cluster
 	description Description
 }
@@ -68,7 +68,7 @@ func orSystemCAs(secure *tls.Config) *tls.Config {
 
 // Open reads the cluster's status. Close follows it, also after an error.
 func (h *HTTP) Open(ctx context.Context) (err error) {
-	if h.api, err = client.New(client.Options{Servers: h.urls, Token: h.subject.Token, TLS: h.subject.TLS}); err != nil {
+	if h.api, err = api.New(api.Options{Servers: h.urls, Token: h.subject.Token, TLS: h.subject.TLS}); err != nil {
 		return err
 	}
 	h.description = Description{
@@ -97,7 +97,7 @@ func (h *HTTP) Close() {
 }
 
 func forbidden(err error) bool {
-	e, ok := errors.AsType[*client.Error](err)
+	e, ok := errors.AsType[*api.Error](err)
 	return ok && e.Status == http.StatusForbidden
 }
 
@@ -136,10 +136,10 @@ func (h *HTTP) ValkeyPort(login bench.Login) *Valkey {
 // Check implements Port. Each scope is tried with a request that stores nothing.
 func (h *HTTP) Check(ctx context.Context, name string, bytes int64) error {
 	var missing []string
-	if _, _, err := h.api.SendBatch(ctx, name, nil, client.Default); forbidden(err) {
+	if _, _, err := h.api.SendBatch(ctx, name, nil, api.Default); forbidden(err) {
 		missing = append(missing, "publish")
 	}
-	if d, err := h.api.Receive(ctx, name, "bench", client.ReceiveOptions{Peek: true}); err == nil {
+	if d, err := h.api.Receive(ctx, name, "bench", api.ReceiveOptions{Peek: true}); err == nil {
 		_ = d.Close() // it has no messages
 	} else if forbidden(err) {
 		missing = append(missing, "receive")

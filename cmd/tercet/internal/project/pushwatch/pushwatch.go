@@ -19,7 +19,7 @@ const (
 )
 
 // Run reports failures until ctx ends. It is silent while the subscriptions cannot be read.
-func Run(ctx context.Context, cl *client.Client, note func(format string, args ...any)) {
+func Run(ctx context.Context, cl *api.Client, note func(format string, args ...any)) {
 	w := watcher{note: note}
 	for syncutil.Sleep(ctx, pollInterval) {
 		if subscriptions, err := cl.Subscriptions(ctx); err == nil {
