@@ -51,7 +51,7 @@ func (s *Server) subscriberCloser() func(cause string) {
 // logsMessages reports whether the messages of a transaction with the effects e go through the log. If
 // not, its connection sends them after the commit.
 func (c *conn) logsMessages(t *transaction, e pipeline.Effects) bool {
-	if !e.Has(pipeline.Publishes|pipeline.Script) || !c.s.messages.Available() {
+	if !e.Has(pipeline.Publishes|pipeline.Script) || c.s.messages == nil {
 		return false
 	}
 	return !slices.ContainsFunc(t.commands, func(q queued) bool {

@@ -35,7 +35,7 @@ func evalCommand(name string) func(*conn, [][]byte) {
 		}
 		c.track(queued{spec, a})
 		if planned, ok := c.plan(handlers[spec.ID].effects, false); ok {
-			c.addUnit(p, &scripting.Unit{Logged: c.s.messages.Available(), Steps: []scripting.Step{step}}, planned)
+			c.addUnit(p, &scripting.Unit{Logged: c.s.messages != nil, Steps: []scripting.Step{step}}, planned)
 		}
 	}
 }

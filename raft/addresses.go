@@ -26,8 +26,7 @@ func (n *Node) addressOf(s hraft.Server) string {
 	return cmp.Or(n.directory.ReachedAt(proto.NodeID(s.ID)), dialable(s.Address))
 }
 
-// uniqueAddress returns a joiner's address for the configuration, in which no two may be equal. Older
-// releases fail to dial one with a suffix, and use the address in the node's status message.
+// uniqueAddress returns a joiner's address for the configuration, in which no two may be equal.
 func uniqueAddress(members []hraft.Server, j joiner) hraft.ServerAddress {
 	if slices.ContainsFunc(members, func(s hraft.Server) bool { return string(s.Address) == j.addr }) {
 		return hraft.ServerAddress(j.addr + "#" + string(j.id))

@@ -1,11 +1,11 @@
 package raft
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"slices"
 	"strings"
@@ -64,20 +64,18 @@ type introduction struct {
 	Cluster      string                  `json:"cluster,omitempty"`
 	Members      map[proto.NodeID]string `json:"members,omitempty"`
 	Leader       string                  `json:"leader,omitempty"`
-	// LeaderID is missing in the responses of older releases.
-	LeaderID proto.NodeID `json:"leaderId,omitempty"`
+	LeaderID     proto.NodeID            `json:"leaderId,omitempty"`
 	// Admitted is set in a response if the requesting node is a member of the cluster.
 	Admitted bool `json:"admitted,omitempty"`
 	// Applied says whether the answering node's applied configuration lists the asking node.
 	Applied membership `json:"applied,omitzero"`
 	// Known is set in a response to the ID of a member that has the requesting node's name but another data directory (incarnation).
 	Known proto.NodeID `json:"known,omitempty"`
-	// Taken is set in a response to the ID of a member that runs at the requesting node's address. Older
-	// releases go by the address in the configuration.
+	// Taken is set in a response to the ID of a member that runs at the requesting node's address.
 	Taken proto.NodeID `json:"taken,omitempty"`
 	// NeedLevel is the cluster's feature level, set if the requesting node's release is too old for it.
 	NeedLevel uint32 `json:"needLevel,omitempty"`
-	// Source is set if the responding node serves snapshots to nodes that rebuild their store.
+	// Source tells releases up to 0.11.0 that the responding node serves snapshots to nodes that rebuild their store.
 	Source bool `json:"source,omitempty"`
 	// Voters are the voters among Members.
 	Voters []proto.NodeID `json:"voters,omitempty"`
@@ -132,11 +130,11 @@ func (n *Node) introduce(_ context.Context, from peer.Remote, body []byte) ([]by
 		return nil, errors.New("the node is being repaired")
 	}
 	level := n.levelMax()
-	a := introduction{ID: n.id, Zone: n.cfg.Zone, Addr: n.cfg.PeerAddr, Level: &level, Source: n.cfg.test.levelMax == nil}
+	a := introduction{ID: n.id, Zone: n.cfg.Zone, Addr: n.cfg.PeerAddr, Level: &level, Source: true}
 	config := n.replica.Configuration()
 	if len(config.Servers) == 0 {
 		if f := n.currentBootstrap(); f != nil {
-			if q.Want == "found" && slices.ContainsFunc(n.cfg.Peers, func(p Peer) bool { return p.Name == datadir.NameOf(q.ID) }) {
+			if q.Want == "found" && n.checkRelease(&q) == nil && slices.ContainsFunc(n.cfg.Peers, func(p Peer) bool { return p.Name == datadir.NameOf(q.ID) }) {
 				n.directory.PutLevel(q.ID, q.Level)
 				f.saw(q.ID, len(n.cfg.Peers))
 			}
@@ -196,8 +194,7 @@ func (n *Node) introduce(_ context.Context, from peer.Remote, body []byte) ([]by
 
 // ask sends a bootstrap or join request to the node at addr.
 func (n *Node) ask(ctx context.Context, addr string, q introduction) (introduction, error) {
-	level := n.levelMax()
-	q.ID, q.Zone, q.Addr, q.Level = n.id, n.cfg.Zone, n.cfg.PeerAddr, &level
+	q.ID, q.Zone, q.Addr, q.Level = n.id, n.cfg.Zone, n.cfg.PeerAddr, cmp.Or(q.Level, new(n.levelMax()))
 	body, err := json.Marshal(q)
 	if err != nil {
 		return introduction{}, err
@@ -209,10 +206,6 @@ func (n *Node) ask(ctx context.Context, addr string, q introduction) (introducti
 		return introduction{}, &StartError{Kind: ErrRefused, Remedy: certificateRemedy(n.cfg.Name),
 			Message: fmt.Sprintf("the node at %s requires TLS between nodes, and %s has neither a certificate nor a join token", addr, n.cfg.Name)}
 	}
-	if errors.Is(err, io.EOF) && n.cfg.PeerTLS == nil {
-		// Earlier releases close the connection without a reason.
-		return introduction{}, fmt.Errorf("%w; if the cluster uses TLS between nodes: %s", err, certificateRemedy(n.cfg.Name))
-	}
 	if err != nil {
 		return introduction{}, err
 	}
@@ -220,7 +213,7 @@ func (n *Node) ask(ctx context.Context, addr string, q introduction) (introducti
 	if err := json.Unmarshal(raw, &a); err != nil || a.ID != proto.NodeID(remote.ID) {
 		return introduction{}, codec.ErrMalformed
 	}
-	return a, nil
+	return a, n.checkRelease(&a)
 }
 
 // certificateRemedy tells a node without TLS how to enter a cluster that requires it.
@@ -450,16 +443,12 @@ func (n *Node) join(ctx context.Context, members []string) error {
 				continue
 			}
 			asked[addr] = true
-			a, err := n.ask(ctx, addr, introduction{Want: "join"})
+			a, err := n.askToJoin(ctx, addr)
 			if errors.Is(err, ErrRefused) {
 				return err
 			}
 			if err != nil {
 				last = err
-				continue
-			}
-			if !a.Bootstrapped {
-				last = fmt.Errorf("the node at %s is not in a cluster yet", addr)
 				continue
 			}
 			n.directory.Put(directory.Status{ID: a.ID, Zone: a.Zone, Peer: a.Addr, Level: a.Level}, n.now())

@@ -6,7 +6,7 @@ import (
 )
 
 // ResetDate declares that the voters' clocks are right, and lowers WallTime to their date if wrong clocks have left it ahead. No stream's
-// ID decreases. It needs feature level 7, and is safe to repeat.
+// ID decreases. It is safe to repeat.
 //
 // reached is the date to which the cluster had jumped: WallTime has never been between the new date and that one. It describes the last
 // call that lowered WallTime, and is the Unix epoch if none has.

@@ -4,7 +4,6 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 )
@@ -79,24 +78,4 @@ func TestDateFollowsTheMajorityAndIsReset(t *testing.T) {
 	c.expectDate("later", time.Hour)
 	c.expect("ttl session", 3400, 3600)
 	c.agree()
-}
-
-func TestFollowerShowsTheLevelThatItHasFinalized(t *testing.T) {
-	level := uint32(feature.Level6)
-	c := newCluster(t, func(cfg *Config) { cfg.test.levelMax = new(level) })
-	c.start(founders...)
-	if _, err := c.node(c.follower()).ResetDate(testContext(t)); errs.CodeOf(err) != errs.Unsupported {
-		t.Errorf("a reset of the date at level 6: %v", err)
-	}
-	for _, name := range founders {
-		c.stop(name)
-	}
-	level = feature.Level7
-	c.start(founders...)
-	c.inSync(3)
-	n := c.node(c.follower())
-	c.eventually("the level to rise", func() bool { return n.Finalize(testContext(t)) == nil })
-	if got := n.Status().Level; got != level {
-		t.Errorf("level %d, want %d", got, level)
-	}
 }

@@ -1,9 +1,12 @@
 package raft
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"time"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/datadir"
@@ -13,6 +16,9 @@ import (
 // supports at bootstrap, on joining and in every status message. A cluster bootstraps at the lowest level among its peers, and a
 // leader proposes only commands of the current level. An operator raises the level with a log entry, once every member has recently
 // reported support for it. A node whose release does not support the cluster's level can neither join nor start.
+//
+// No cluster serves below feature.Oldest: a leader raises a lower level to that one first. It cannot ask whether the
+// other members support it, so a node whose data is below that level connects to no earlier release.
 
 // levelStatusAgeMax is the maximum age of a member's reported feature level for Finalize to rely on it.
 const levelStatusAgeMax = 3 * time.Second
@@ -20,11 +26,61 @@ const levelStatusAgeMax = 3 * time.Second
 // sameRelease is the remedy shown to a node whose release is too old.
 const sameRelease = "run the release that the other nodes run"
 
+// upgradeAtOnce is the remedy for a cluster below feature.Oldest.
+const upgradeAtOnce = "take a backup, stop all nodes, install the new release on each, and start them"
+
 func (n *Node) levelMax() uint32 {
 	if n.cfg.test.levelMax != nil {
 		return *n.cfg.test.levelMax
 	}
 	return proto.LevelMax()
+}
+
+// levelMin returns the lowest feature level at which this node serves.
+func (n *Node) levelMin() uint32 {
+	return min(cmp.Or(n.cfg.test.levelMin, feature.Oldest), n.levelMax())
+}
+
+// checkStoredLevel fails if the data is of a newer release. If it is below levelMin, it shuts out the earlier releases
+// for the life of this process.
+func (n *Node) checkStoredLevel() error {
+	if have := n.replica.Engine.Level(); have > n.levelMax() {
+		return &StartError{Kind: ErrForeign, Remedy: sameRelease,
+			Message: fmt.Sprintf("%s is at feature level %d, and this release supports up to %d", n.cfg.Dir, have, n.levelMax())}
+	}
+	if have := n.replica.StoredLevel(); have != 0 && have < n.levelMin() {
+		reason := fmt.Sprintf("node %s has data at feature level %d, which cannot be upgraded one node at a time: %s",
+			n.cfg.Name, have, upgradeAtOnce)
+		n.mesh.RefuseEarlierReleases(reason)
+		n.log.Warn("this node connects to no earlier release. Until a majority runs this one, the earlier release can be put back",
+			"featureLevel", have, "upgrade", upgradeAtOnce)
+	}
+	return nil
+}
+
+// checkRelease fails if the node that sent an introduction supports no level at which this one serves.
+func (n *Node) checkRelease(other *introduction) error {
+	if other.Level != nil && *other.Level >= n.levelMin() {
+		return nil
+	}
+	return &StartError{Kind: ErrRefused, Remedy: "upgrade it first; for a cluster that has data, " + upgradeAtOnce,
+		Message: fmt.Sprintf("node %s at %s runs a release before 0.9.0", datadir.NameOf(other.ID), other.Addr)}
+}
+
+// askToJoin asks the member at addr for admission, unless its cluster is below levelMin.
+func (n *Node) askToJoin(ctx context.Context, addr string) (introduction, error) {
+	// A member of any release tells the cluster's level only to a node that is too old for it, and does not admit that.
+	a, err := n.ask(ctx, addr, introduction{Want: "join", Level: new(uint32(0))})
+	switch {
+	case err != nil:
+		return a, err
+	case !a.Bootstrapped || a.NeedLevel == 0:
+		return a, fmt.Errorf("the node at %s is not in a cluster yet", addr)
+	case a.NeedLevel < n.levelMin():
+		return a, fmt.Errorf("the cluster of the node at %s is at feature level %d, and this release joins from level %d: "+
+			"run tercet cluster finalize there, or %s", addr, a.NeedLevel, n.levelMin(), upgradeAtOnce)
+	}
+	return n.ask(ctx, addr, introduction{Want: "join"})
 }
 
 // bootstrapLevel returns the feature level of a new cluster: the lowest that its peers support.

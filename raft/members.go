@@ -146,7 +146,7 @@ type adminReply struct {
 	Code    errs.Code `json:"code"`
 	Message string    `json:"message,omitempty"`
 	Hint    string    `json:"hint,omitempty"`
-	// Index is the leader's commit index after the request. Releases up to 0.5.0 omit it.
+	// Index is the leader's commit index after the request.
 	Index uint64 `json:"index,omitempty"`
 }
 

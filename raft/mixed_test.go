@@ -8,8 +8,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -43,45 +43,13 @@ func everyCommand(t *testing.T) (names []string, commands map[string][]byte) {
 	return names, commands
 }
 
-// givenAfterFatal reports whether an entry that XNACK FATAL gave back is given to the next reader, as below feature level 2.
-func givenAfterFatal(t *testing.T, n *Node) bool {
-	t.Helper()
-	do := func(c proto.Command) Reply { return must(t, n, Proposal{Command: c.AppendTo(nil)}) }
-	do(&proto.KeyDelete{Keys: []string{"poison"}})
-	id := do(&proto.StreamAdd{Key: "poison", Fields: [][]byte{[]byte("f"), []byte("v")}}).Published.Stream
-	do(&proto.StreamGroup{Op: proto.GroupCreate, Key: "poison", Group: "g", EntriesRead: -1})
-	read := &proto.StreamReadGroup{Group: "g", Consumer: "c", Streams: []proto.StreamPosition{{Key: "poison", New: true}}}
-	do(read)
-	if r := do(&proto.StreamNack{Key: "poison", Group: "g", Mode: proto.NackFatal, IDs: []proto.StreamID{id}, RetryCount: -1}); r.Count != 1 {
-		t.Fatalf("XNACK gave back %d entries", r.Count)
-	}
-	return do(read).Stream != nil
-}
-
-// receivedBy reports whether the story of a message says by whom it was received, as from feature level 2 on.
-func receivedBy(t *testing.T, n *Node) bool {
-	t.Helper()
-	do := func(c proto.Command) Reply { return must(t, n, Proposal{Command: c.AppendTo(nil)}) }
-	do(&proto.KeyDelete{Keys: []string{"story"}})
-	must(t, n, Proposal{Command: publishCommand("story", "x")})
-	got := do(&proto.Receive{Topic: "story", Group: "g", Max: 1, Visibility: time.Minute, By: "somebody"})
-	if len(got.Deliveries) != 1 {
-		t.Fatalf("received %+v", got)
-	}
-	a, err := n.Query(testContext(t), proto.Query{Kind: proto.QueryStory, Topic: "story", ID: got.Deliveries[0].ID, Max: 1})
-	if err != nil || len(a.Story.Groups) != 1 {
-		t.Fatalf("%+v, %v", a, err)
-	}
-	return a.Story.Groups[0].By == "somebody"
-}
-
 // Decision 15: two releases run side by side, while one node after the other is brought to the newer one, and back again.
 // In each mixture every command goes through every node and is carried out as in any other, the cluster stays at the older
-// one's level, and all states agree. The older release is played by nodes that claim to know only level 1.
+// one's level, and all states agree. The older release is played by nodes that claim to know only the oldest level.
 func TestMixedReleases(t *testing.T) {
 	testenv.Integration(t)
 	names, commands := everyCommand(t)
-	older, newer := uint32(1), proto.LevelMax()
+	older, newer := uint32(feature.Oldest), proto.LevelMax()
 	var mu sync.Mutex
 	claims := map[string]uint32{"n1": older, "n2": older, "n3": older}
 	c := newCluster(t, func(cfg *Config) {
@@ -128,9 +96,6 @@ func TestMixedReleases(t *testing.T) {
 				codes[key] = code
 			}
 			must(t, c.node(via), Proposal{Command: publishCommand(fmt.Sprint("mixture-", mixtures), "through "+via)})
-		}
-		if !givenAfterFatal(t, c.node(lead)) || receivedBy(t, c.node(lead)) {
-			t.Errorf("mixture %d, led by %s: what the newer release brings is in use", mixtures, lead)
 		}
 		for _, n := range c.all() {
 			if level := n.Status().Level; level != older {

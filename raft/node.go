@@ -70,6 +70,8 @@ type testHooks struct {
 	forwardMax int
 	// levelMax, when not nil, is the highest feature level that the node claims to support, to simulate an older release.
 	levelMax *uint32
+	// levelMin, when not zero, is the lowest level at which such a release serves.
+	levelMin uint32
 	// keepAlive overrides the keep-alive interval of client sessions, when not zero.
 	keepAlive time.Duration
 	// raftTimeout, if not zero, overrides Raft's timeouts. With a large value a node campaigns only when told to, and an isolated leader
@@ -405,11 +407,12 @@ func (n *Node) openStorage() error {
 	store.Peers = n.payloadPeers()
 	n.replica, err = replica.Open(replica.Config{
 		ID: n.id, Addr: cfg.PeerAddr, Store: store, WAL: n.wal, Mesh: n.mesh, Directory: n.directory,
-		ZoneTimeout: cfg.ZoneTimeout, Publishes: cfg.Durability.require(), QueueBytes: n.queueBytes(), SyncTime: n.syncTime,
+		ZoneTimeout: cfg.ZoneTimeout, QueueBytes: n.queueBytes(), SyncTime: n.syncTime,
 		Monotonic: cfg.test.monotonic, Wall: cfg.test.wall, VirtualClock: cfg.VirtualClock, Logger: n.log, Metrics: n.metrics.replica, Fatal: n.fatal,
 		SlowMargin: cfg.SlowDiskMargin, Syncs: n.syncReport, Intact: n.intact, LogEntriesMax: uint64(cfg.MemoryBudget / budgetPerLogEntry),
 		Diverged: n.stopDiverged, AskHistory: n.askHistory, AskReadIndex: n.askReadIndex,
 		OnConfiguration: n.syncPeers, OnApplied: n.applied, OnStatus: n.exchangeNow, Tick: func() { n.sessions.Tick() }, FirstLevel: n.bootstrapLevel,
+		LevelMin:    n.levelMin(),
 		VerifyStore: n.scrubber.VerifySnapshot, Ask: n.askPeer, Donors: func() []string { return rebuild.Donors(n.dir) },
 		Bootstrapping: func() bool { return n.clusterID.Load() == nil },
 		Test: replica.TestHooks{RaftTimeout: cfg.test.raftTimeout, KeepLogBytes: cfg.test.keepLogBytes, InstallGrace: cfg.test.installGrace,
@@ -424,9 +427,8 @@ func (n *Node) openStorage() error {
 		// A snapshot install emptied the log, but the store does not hold that snapshot, so the store has lost data.
 		return &engine.CorruptError{File: store.Dir, Detail: "holds no checkpoint"}
 	}
-	if have := n.replica.Engine.Level(); have > n.levelMax() {
-		return &StartError{Kind: ErrForeign, Message: fmt.Sprintf("%s is at feature level %d, and this release supports up to %d", cfg.Dir, have, n.levelMax()),
-			Remedy: sameRelease}
+	if err := n.checkStoredLevel(); err != nil {
+		return err
 	}
 	return n.checkClusterID()
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft/internal/fanout"
 )
@@ -23,8 +22,7 @@ func (n *Node) peersAt(now time.Time) (peers []fanout.Peer) {
 	for id := range n.mesh.Peers() {
 		status, at := n.directory.Get(proto.NodeID(id))
 		p := fanout.Peer{ID: id, Silent: now.Sub(n.mesh.LastHeard(id)) > unreachableAfter, Refusing: n.directory.Refusing(proto.NodeID(id))}
-		// Older releases do not list their connections.
-		p.Reports = now.Sub(at) <= unreachableAfter && status.LevelKnown() && *status.Level >= feature.Level6
+		p.Reports = now.Sub(at) <= unreachableAfter && status.LevelKnown()
 		for other := range status.Connected {
 			p.Connected = append(p.Connected, peerID(other))
 		}

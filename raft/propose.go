@@ -81,9 +81,6 @@ func (n *Node) Submit(p Proposal, done func(Reply, error)) {
 
 // newCall validates a proposal and wraps it in a Call. It rejects commands that are internal to the cluster.
 func (n *Node) newCall(p Proposal) (*proposal.Call, error) {
-	if n.replica.Engine.Level() < proto.ByLevel {
-		p.Command = proto.WithoutBy(p.Command)
-	}
 	c, err := proposal.NewCall(p, n.cfg.Durability.require())
 	if err != nil {
 		return nil, err
@@ -107,10 +104,7 @@ func (n *Node) release(receive []byte, ds []proto.Delivery) {
 	op := proto.Extend // extending a lease by zero ends it
 	switch cmd, err := proto.DecodeCommand(receive); cmd := cmd.(type) {
 	case *proto.Receive:
-		topic, group = cmd.Topic, cmd.Group
-		if n.replica.Engine.Level() >= proto.TakeBackLevel {
-			op = proto.TakeBack
-		}
+		topic, group, op = cmd.Topic, cmd.Group, proto.TakeBack
 	case *proto.ReceiveID:
 		topic, group = cmd.Topic, cmd.Group // a receive by ID may have taken over a push's lease, whose delivery must still count, so do not use TakeBack, which would undo the count
 	default:

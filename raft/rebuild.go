@@ -142,15 +142,10 @@ func (c rebuildPeers) Survey(ctx context.Context) ([]rebuild.Peer, error) {
 		if err != nil || a.Cluster != n.dir.Identity.Cluster || slices.ContainsFunc(peers, func(p rebuild.Peer) bool { return p.ID == a.ID }) {
 			continue
 		}
-		p := rebuild.Peer{ID: a.ID, Addr: addr, Members: a.Members, Lists: a.Applied.Listed, Source: a.Source,
+		p := rebuild.Peer{ID: a.ID, Addr: addr, Members: a.Members, Lists: a.Applied.Listed,
 			Voters: a.Voters, History: a.History}
-		if p.Voters == nil {
-			p.Voters = slices.Collect(maps.Keys(a.Members))
-		}
-		for id, at := range a.Members {
-			if id == a.LeaderID || a.LeaderID == "" && at == a.Leader {
-				p.Leader = id
-			}
+		if _, listed := a.Members[a.LeaderID]; listed {
+			p.Leader = a.LeaderID
 		}
 		peers, addrs = append(peers, p), slices.AppendSeq(addrs, maps.Values(a.Members))
 	}

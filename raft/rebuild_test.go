@@ -15,7 +15,6 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/repairlog"
@@ -422,24 +421,6 @@ func TestRebuildRefusals(t *testing.T) {
 	c.stop("n2")
 	c.damage("n2", datadir.IdentityName, "zero")
 	c.refused("n2", func(*Config) {})
-}
-
-// Older releases serve no snapshot on request, so a node with a damaged store rejoins.
-func TestRebuildAmongOlderReleases(t *testing.T) {
-	level := uint32(feature.Level4 - 1)
-	c := newRepairing(t, func(cfg *Config) {
-		if cfg.Name != "n1" {
-			cfg.test.levelMax = &level
-		}
-	})
-	id := c.node("n1").id
-	c.stop("n1")
-	c.damage("n1", currentFile, "truncate")
-	c.start("n1")
-	if c.node("n1").id == id {
-		t.Error("the incarnation is unchanged")
-	}
-	c.verify()
 }
 
 var errKilled = errors.New("killed")

@@ -50,8 +50,6 @@ func (h scrubHost) Complete() bool { return len(h.Members())+1 >= h.n.replica.Re
 
 func (h scrubHost) Leads() bool { return h.n.replica.OpenTerm() != 0 }
 
-func (h scrubHost) Level() uint32 { return h.n.replica.Engine.Level() }
-
 func (h scrubHost) Propose(ctx context.Context, command []byte) (int, error) {
 	r, err := h.apply(ctx, command)
 	return int(r.Count), err

@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -60,7 +59,7 @@ func (n *Node) keepUpload(upload uint64) (kept context.Context, stop context.Can
 				return
 			}
 			r, err := n.Propose(kept, Proposal{Command: repeat, Require: Majority, Timeout: every})
-			if err != nil || r.Code != errs.OK || n.replica.Engine.Level() < feature.Level5 {
+			if err != nil || r.Code != errs.OK {
 				return
 			}
 		}

@@ -20,9 +20,14 @@ const (
 	Level7 = 7
 	// Level8 is the highest level of releases 0.7.0 and 0.8.0.
 	Level8 = 8
-	// Level9 is the highest level of releases 0.9.0 and 0.10.0. New replicated behaviour needs a new level.
+	// Level9 is the highest level of releases 0.9.0 to 0.11.0.
 	Level9 = 9
+	// Level10 has not been released. New replicated behaviour goes here.
+	Level10 = 10
 
+	// Oldest is the lowest level at which a cluster serves. A leader raises a lower one first, so the lower levels
+	// only replay stored logs, and only the engine may name them.
+	Oldest = Level9
 	// Max is the highest level that this build supports.
-	Max = Level9
+	Max = Level10
 )

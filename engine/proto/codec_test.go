@@ -358,15 +358,9 @@ func FuzzTexts(f *testing.F) {
 	})
 }
 
-// TestReceiveBy: who receives can be left out of a command, and does not hide the flag that makes it wait.
+// TestReceiveBy: who receives does not hide the flag that makes it wait.
 func TestReceiveBy(t *testing.T) {
-	plain := Receive{Topic: "t", Group: "g", Max: 3, Visibility: time.Minute, Latest: true}
-	named := plain
-	named.By = "somebody"
-	want(t, "without", string(WithoutBy(named.AppendTo(nil))), string(plain.AppendTo(nil)))
-	named.Existing = true
-	want(t, "without Existing either", string(WithoutBy(named.AppendTo(nil))), string(plain.AppendTo(nil)))
-	want(t, "nothing to leave out", string(WithoutBy(plain.AppendTo(nil))), string(plain.AppendTo(nil)))
+	named := Receive{Topic: "t", Group: "g", Max: 3, Visibility: time.Minute, Latest: true, By: "somebody", Existing: true}
 	for _, park := range []bool{true, false} {
 		got, err := WithPark(named.AppendTo(nil), park)
 		if err != nil {
@@ -375,10 +369,6 @@ func TestReceiveBy(t *testing.T) {
 		named.Park = park
 		want(t, "parks", string(got), string(named.AppendTo(nil)))
 	}
-	id := ReceiveID{Topic: "t", Group: "g", ID: MessageID{Index: 3, Kind: KindPlain}, Visibility: time.Minute}
-	namedID := id
-	namedID.By = "somebody"
-	want(t, "without, by ID", string(WithoutBy(namedID.AppendTo(nil))), string(id.AppendTo(nil)))
 }
 
 func want[T comparable](t *testing.T, what string, got, want T) {

@@ -2,7 +2,6 @@ package proto
 
 import (
 	"encoding/binary"
-	"slices"
 	"time"
 
 	"tercet.dev/tercet/engine/feature"
@@ -84,25 +83,6 @@ func (r *Reader) by() (by []byte) {
 		r.Fail()
 	}
 	return by
-}
-
-// WithoutBy removes the fields that need ByLevel (By and Existing) from an encoded Receive or ReceiveID. Other commands are returned
-// unchanged. It does not modify cmd.
-func WithoutBy(cmd []byte) []byte {
-	if len(cmd) == 0 || Kind(cmd[0]) != CmdReceive && Kind(cmd[0]) != CmdReceiveID {
-		return cmd
-	}
-	info, err := Inspect(cmd)
-	if err != nil {
-		return cmd
-	}
-	n := len(cmd) - info.byLen()
-	cmd = cmd[:n:n]
-	if info.Kind == CmdReceive && cmd[n-1]&receiveExisting != 0 {
-		cmd = slices.Clone(cmd)
-		cmd[n-1] &^= receiveExisting
-	}
-	return cmd
 }
 
 // byLen returns the encoded length of the consumer name at the end of a receive command.

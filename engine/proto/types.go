@@ -134,7 +134,7 @@ type Receive struct {
 	// level ByLevel.
 	Existing bool
 	// By names the consumer in the message's timeline, in at most limits.NameBytesMax bytes. Below feature level ByLevel it must be
-	// omitted; see WithoutBy.
+	// omitted.
 	By string
 
 	probe StreamProbe

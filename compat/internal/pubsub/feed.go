@@ -64,9 +64,6 @@ func (f *Feed) Start() {
 	f.log.OnMessages(f.applied)
 }
 
-// Available reports whether messages can go through the log. f may be nil.
-func (f *Feed) Available() bool { return f != nil && f.log.LogsMessages() }
-
 func (f *Feed) applied(index uint64, messages []Message) {
 	if !f.relay.bus.occupied.Load() {
 		return

@@ -44,8 +44,6 @@ func Read(r *codec.Reader) Message {
 
 // Log is a node's copy of the log, as a source of messages.
 type Log interface {
-	// LogsMessages reports whether the cluster has reached Level.
-	LogsMessages() bool
 	// OnMessages sets the function that gets the messages of each applied entry. It must not block, or keep them.
 	OnMessages(applied func(index uint64, messages []Message))
 	// OnMissed sets the function that is called when the node may have missed a message, of the log or of a broadcast. It must not block.

@@ -144,7 +144,7 @@ func (s *Sender) endLate(id peer.ID, err error) {
 	})
 }
 
-// lost reports whether a request may have failed to reach subscribers. CodeFailed is from an older release, or from a node that is
+// lost reports whether a request may have failed to reach subscribers. CodeFailed is from a node that is
 // starting, repairing itself or stopping, and so has none.
 func lost(err error) bool {
 	remote, ok := errors.AsType[*peer.RemoteError](err)

@@ -9,8 +9,10 @@ import (
 
 // Protocol versions this package speaks. A release that changes a frame's meaning raises VersionNewest and keeps
 // VersionOldest at what the release before it speaks, so that nodes of both work together during an upgrade.
+//
+// Version 2 has the frames of version 1, which is that of releases up to 0.11.0. It only identifies a later release.
 const (
-	VersionNewest uint16 = 1
+	VersionNewest uint16 = 2
 	VersionOldest uint16 = 1
 )
 

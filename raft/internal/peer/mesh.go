@@ -131,6 +131,8 @@ type Mesh struct {
 	cancel  context.CancelFunc
 	wg      sync.WaitGroup
 	created time.Time
+	// earlierReleases is the refusal of RefuseEarlierReleases, or nil.
+	earlierReleases *RefusedError
 
 	forwarding     atomic.Int64 // number of forwarded requests in progress
 	forwardBytes   atomic.Int64 // total size of the forwarded requests in progress
@@ -187,6 +189,12 @@ func (m *Mesh) Start() {
 	m.wg.Go(m.accept)
 	m.wg.Go(m.keepAlive)
 	m.relink()
+}
+
+// RefuseEarlierReleases makes the mesh refuse every node of version 1, with a reason that both nodes log. It must be
+// called before Start.
+func (m *Mesh) RefuseEarlierReleases(reason string) {
+	m.earlierReleases = &RefusedError{Code: RefusedVersion, Reason: reason}
 }
 
 // Close ends every connection, cancels the handlers of forwarded requests, and waits for all of the mesh's goroutines.
@@ -494,6 +502,9 @@ func (m *Mesh) newWire(nc net.Conn, p Purpose) *wire {
 }
 
 func (m *Mesh) checkHello(h Hello, nc net.Conn) *RefusedError {
+	if h.Newest == 1 && m.earlierReleases != nil {
+		return m.earlierReleases
+	}
 	if h.ID == m.o.ID {
 		return &RefusedError{Code: RefusedIdentity, Reason: fmt.Sprintf("%s is this node itself", h.ID)}
 	}

@@ -698,3 +698,18 @@ func TestOutageIsWarnedOfOnce(t *testing.T) {
 		}
 	}
 }
+
+func TestEarlierReleasesAreRefusedOnRequest(t *testing.T) {
+	const reason = "upgrade all nodes at once"
+	for version, refused := range map[uint16]bool{1: true, VersionNewest: false} {
+		h := Hello{Newest: version, Oldest: version, Purpose: Data, Cluster: "c1", ID: "n2.bb", Zone: "b", Target: "n1.aa"}
+		m := New(Options{ID: "n1.aa", Cluster: "c1"})
+		if e := m.checkHello(h, nil); e != nil {
+			t.Errorf("version %d, by default: %v", version, e)
+		}
+		m.RefuseEarlierReleases(reason)
+		if e := m.checkHello(h, nil); refused != (e != nil) || refused && e.Reason != reason {
+			t.Errorf("version %d: %v", version, e)
+		}
+	}
+}

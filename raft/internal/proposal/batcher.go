@@ -548,7 +548,7 @@ func (c *batcher) gatherLocked(hasWoken bool) []*command.Op {
 	if len(ops) > 0 || hasWoken {
 		c.idle = false
 		c.last, c.consumerLoop = len(ops), consumerCommands(ops) >= lingerConsumersMin
-		ops = c.fence.Mark(ops, c.env.level())
+		ops = c.fence.Mark(ops)
 	}
 	return ops
 }

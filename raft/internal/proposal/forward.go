@@ -329,20 +329,10 @@ func (f *forwarded) Finish(o *command.Op, out command.Outcome) {
 	})
 }
 
-// received decodes a forwarded command and resolves its default durability, which older releases leave to the leader.
-func (l *Leader) received(body []byte) (*command.Op, error) {
-	o, err := decodeForwarded(body, time.Now())
-	if err != nil {
-		return nil, err
-	}
-	o.Require = o.Durability(o.Require, l.env.Publishes)
-	return o, nil
-}
-
 // Take accepts the commands that other nodes forward, in arrival order. A receive that is not pipelined is accepted on another goroutine,
 // because it queries the engine, which can block behind an apply.
 func (l *Leader) Take(r *peer.Request) bool {
-	o, err := l.received(r.Body)
+	o, err := decodeForwarded(r.Body, time.Now())
 	if err != nil {
 		// The sender could parse the command and this leader cannot, so the sender runs a newer release. Rejecting even a retry is safe: no
 		// leader proposes a command that a member does not support.

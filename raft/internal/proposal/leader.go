@@ -48,8 +48,6 @@ type Env struct {
 	Fatal func(error)
 	// Warn logs a message with pairs of keys and values.
 	Warn func(message string, args ...any)
-	// Publishes is the durability of a publish that specifies none and is forwarded by a node of an earlier release.
-	Publishes Require
 	// BytesMax limits the total size of the commands queued for an entry.
 	BytesMax int64
 }
@@ -95,7 +93,7 @@ func NewLeader(env Env) *Leader {
 	l.batcher.pops.Empty = l.foundNothing
 	l.batcher.pops.Length = func(key proto.PopKey) (int, error) { return env.Engine.Poppable(key, env.Clock.Now().Cluster) }
 	l.batcher.polls.Sealed = func(topic string) bool {
-		a, _ := env.Engine.Query(proto.Query{Kind: proto.QuerySeal, Topic: topic}) // it fails below feature level 4, which has no seals
+		a, _ := env.Engine.Query(proto.Query{Kind: proto.QuerySeal, Topic: topic})
 		return a.Seal != nil && a.Seal.Epoch > 0
 	}
 	l.batcher.polls.Deleted = func(ops []*command.Op) {

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/trait"
@@ -144,7 +143,7 @@ func (l *Leader) searchPending(c *proto.StreamAutoClaim, r *proto.StreamResult) 
 func (l *Leader) searchStreams(c *proto.StreamReadGroup, r *proto.StreamResult, pending bool) error {
 	start := time.Now()
 	failure := l.sendReadable(c, r, pending, start)
-	if failure == nil || !l.canSearch() || slices.ContainsFunc(c.Streams, func(p proto.StreamPosition) bool { return !settle.ReadsNew(p) }) {
+	if failure == nil || slices.ContainsFunc(c.Streams, func(p proto.StreamPosition) bool { return !settle.ReadsNew(p) }) {
 		return failure
 	}
 	searches := make([]search, len(c.Streams))
@@ -198,7 +197,7 @@ func (l *Leader) sendReadable(c *proto.StreamReadGroup, r *proto.StreamResult, p
 	}
 	switch {
 	case !pending:
-	case c.RestMiB == 0 || l.env.Engine.Level() < feature.Level8:
+	case c.RestMiB == 0:
 		d.Acknowledge(r.Reads...)
 	case r.Rest == nil && len(r.Reads) > 0:
 		// A rest without NoAck has the client's node acknowledge all entries, which it can take back until then.

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/trait"
@@ -46,7 +45,7 @@ func (l *Leader) load(q *command.Request, r *proto.Result) error {
 	case *proto.Receive:
 		s.receive, s.delay = *c, integrity.RedeliveryDelay
 		r.Deliveries = s.keepReadable(r.Deliveries)
-		if len(r.Deliveries) == 0 && errors.Is(err, integrity.ErrUnavailable) && l.canSearch() {
+		if len(r.Deliveries) == 0 && errors.Is(err, integrity.ErrUnavailable) {
 			r.Deliveries = s.run()
 		}
 	case *proto.ReceiveID: // without a delay: its caller chooses when to retry
@@ -79,9 +78,6 @@ func (l *Leader) checkParts(d *proto.Delivery) error {
 }
 
 func (l *Leader) damaged() bool { return len(l.env.Engine.Integrity().DamagedPacks()) > 0 }
-
-// canSearch is false below level 5, where a message that is taken back has no delay, so that a search would not end.
-func (l *Leader) canSearch() bool { return l.env.Engine.Level() >= feature.Level5 }
 
 // search finds the readable messages of one receive.
 type search struct {

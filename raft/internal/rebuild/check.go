@@ -17,7 +17,7 @@ import (
 // This file checks that a repair can finish, before the node gives up anything for it.
 
 // Check returns the name of a member from which a running node could carry out a plan, or the
-// obstacle. The name is empty among older releases. logFirst and term describe the node's log.
+// obstacle. logFirst and term describe the node's log.
 func Check(ctx context.Context, o Options, p *Plan, logFirst, term uint64) (source string, err error) {
 	r := &repair{Options: o, plan: p, tablesIntact: p.Kind == repairlog.Log}
 	if err := r.checkNode(); err != nil {
@@ -27,7 +27,7 @@ func Check(ctx context.Context, o Options, p *Plan, logFirst, term uint64) (sour
 	if err != nil {
 		return "", err
 	}
-	if p.Kind == repairlog.Log || older(peers) {
+	if p.Kind == repairlog.Log {
 		return r.checkRejoin(ctx, peers)
 	}
 	source, size, err := r.findSource(ctx, peers, request{LogFirst: logFirst, Term: term})
@@ -35,11 +35,6 @@ func Check(ctx context.Context, o Options, p *Plan, logFirst, term uint64) (sour
 		return "", err
 	}
 	return source, r.checkRoom(size, 0)
-}
-
-// older reports whether all peers run a release that cannot serve a snapshot on request.
-func older(peers []Peer) bool {
-	return len(peers) > 0 && !slices.ContainsFunc(peers, func(p Peer) bool { return p.Source })
 }
 
 // checkNode checks what does not depend on other nodes, and puts the layout in the plan.
@@ -57,10 +52,8 @@ func (r *repair) checkNode() (err error) {
 
 // checkRejoin checks that a new incarnation would get a snapshot, and have room for it and a log.
 func (r *repair) checkRejoin(ctx context.Context, peers []Peer) (source string, err error) {
-	var size int64
-	if older(peers) {
-		size = treeBytes(r.Store.Dir, "")
-	} else if source, size, err = r.findSource(ctx, peers, request{LogFirst: 1}); err != nil {
+	source, size, err := r.findSource(ctx, peers, request{LogFirst: 1})
+	if err != nil {
 		return "", err
 	}
 	log := 2 * r.WAL.SegmentSize
@@ -88,9 +81,6 @@ func treeBytes(dir, suffix string) (bytes int64) {
 func (r *repair) findSource(ctx context.Context, peers []Peer, q request) (name string, size int64, err error) {
 	var reasons []string
 	for _, p := range peers {
-		if !p.Source {
-			continue
-		}
 		d, err := r.openExport(ctx, p, q)
 		if err == nil {
 			_, _ = d.call(request{Export: d.Export, Close: true}) // otherwise the export expires

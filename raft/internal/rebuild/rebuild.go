@@ -48,8 +48,6 @@ type Peer struct {
 	History []divergence.Point
 	// Lists is set if its applied, and so committed, configuration has this node.
 	Lists bool
-	// Source is set if its release serves Subject.
-	Source bool
 }
 
 // Cluster is how a node that does not run Raft reaches the others.
@@ -180,8 +178,7 @@ func (r *repair) prepare(ctx context.Context) error {
 				return fmt.Errorf("%w from %s: %w", errDiverged, datadir.NameOf(p.ID), err)
 			}
 		}
-		// If all peers run a release that cannot serve a snapshot on request, fall back to having them replace this node.
-		if r.wal == nil || r.plan.Requested || older(peers) {
+		if r.wal == nil || r.plan.Requested {
 			err = r.leave(ctx, peers)
 		} else {
 			err = r.rebuildStore(ctx, peers)
@@ -256,9 +253,6 @@ func (r *repair) rebuildStore(ctx context.Context, peers []Peer) error {
 	}
 	var reasons []string
 	for _, p := range peers {
-		if !p.Source {
-			continue
-		}
 		err := r.download(ctx, p)
 		if err == nil {
 			r.plan.Source = datadir.NameOf(p.ID)

@@ -33,7 +33,7 @@ type request struct {
 	// Export identifies the open export, and is zero to open one.
 	Export uint64 `json:"export,omitempty"`
 	Close  bool   `json:"close,omitempty"`
-	// Rows asks for an export without packs. Release 0.3.0 ignores it and sends them.
+	// Rows asks a release up to 0.11.0 for an export without packs, which later ones always send.
 	Rows bool `json:"rows,omitempty"`
 	// Payloads is a request for payloads of such an export, in place of a read.
 	Payloads []byte `json:"payloads,omitempty"`
@@ -48,7 +48,7 @@ type offer struct {
 	Meta   hraft.SnapshotMeta `json:"meta"`
 	// Term is the source's current term. Every entry of the snapshot was committed in that term or an earlier one.
 	Term uint64 `json:"term"`
-	// LiveBytes estimates the source's live data. Release 0.3.0, whose Meta.Size includes it, sends 0.
+	// LiveBytes estimates the source's live data.
 	LiveBytes int64 `json:"liveBytes,omitempty"`
 	// Delta says that the source would send a rejoining node only the rows in which it differs.
 	Delta bool `json:"delta,omitempty"`
@@ -111,7 +111,7 @@ func (s *Source) open(q request) ([]byte, error) {
 			return nil, err
 		}
 	}
-	meta, stream, err := r.ExportSnapshot(q.Rows) // waits until the previous export is closed
+	meta, stream, err := r.ExportSnapshot() // waits until the previous export is closed
 	if err != nil {
 		return nil, err
 	}

@@ -21,17 +21,12 @@ import (
 //	response  0 | size | xxHash64 u64le | bytes from offset on      intact
 //	          3                                                     damaged or unreadable
 //	          4                                                     not stored
-//
-// Release 0.3.0 responds with 1 and 2 instead, and its leader takes those for proof of a loss. It
-// draws no conclusion from 3 and 4.
 const FetchSubject = "payload"
 
 const (
-	answerIntact = iota
-	answerDamagedOld
-	answerAbsentOld
-	answerDamaged
-	answerAbsent
+	answerIntact  = 0
+	answerDamaged = 3
+	answerAbsent  = 4
 )
 
 const (
@@ -115,9 +110,9 @@ func (s *Service) fetchFrom(member string, id integrity.PayloadID) (payload []by
 		r := codec.Reader{Rest: answer}
 		switch kind := r.Byte(); kind {
 		case answerIntact:
-		case answerDamaged, answerDamagedOld:
+		case answerDamaged:
 			return nil, integrity.ErrDamaged
-		case answerAbsent, answerAbsentOld:
+		case answerAbsent:
 			return nil, integrity.ErrAbsent
 		default:
 			r.Fail()

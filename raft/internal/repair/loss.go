@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/syncutil"
@@ -31,8 +30,6 @@ const (
 	// confirmAfter is the pause between the two examinations that prove a loss.
 	confirmAfter = time.Second
 )
-
-var errLevel = fmt.Errorf("removing lost messages needs feature level %d (tercet cluster finalize)", feature.Level4)
 
 // ServeExamine answers a request with the subject ExamineSubject.
 func (s *Service) ServeExamine(question []byte) ([]byte, error) {
@@ -119,9 +116,6 @@ func (s *Service) loseProven(p integrity.DamagedPack, ids []integrity.PayloadID)
 	if len(ids) == 0 {
 		return err
 	}
-	if s.Node.Level() < feature.Level4 {
-		return errLevel
-	}
 	if !syncutil.Sleep(s.ctx, confirmAfter) || !s.Node.Complete() {
 		return s.ctx.Err()
 	}
@@ -170,8 +164,6 @@ func (s *Service) lossesOf(q repairlog.LoseRequest) (p integrity.DamagedPack, lo
 		return p, nil, errNotRunning
 	case !s.Repair:
 		return p, nil, fmt.Errorf("repair is disabled on node %s", s.Name)
-	case s.Node.Level() < feature.Level4:
-		return p, nil, errLevel
 	}
 	packs := s.store.DamagedPacks()
 	i := slices.IndexFunc(packs, func(p integrity.DamagedPack) bool {
@@ -211,7 +203,7 @@ func (s *Service) remove(p integrity.DamagedPack, losses []integrity.Loss, why s
 		}
 		if len(loss.Messages) > 0 {
 			if removed == 0 {
-				continue // already gone, or delayed below feature level 5
+				continue // already gone
 			}
 			byTopic[loss.Topic] += removed
 		}

@@ -22,8 +22,6 @@ type Node interface {
 	// Complete reports whether the cluster has a member for each intended zone.
 	Complete() bool
 	Leads() bool
-	// Level returns the cluster's feature level.
-	Level() uint32
 	// Propose replicates a command, waits until this node has applied it, and returns the count in its result.
 	Propose(ctx context.Context, command []byte) (count int, err error)
 	// ScrubLog checks the write-ahead log, and DiscardLog frees all of its present segments after a checkpoint.

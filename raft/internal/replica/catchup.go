@@ -12,7 +12,6 @@ import (
 	hraft "github.com/hashicorp/raft"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/codec"
@@ -68,11 +67,8 @@ func (t raftTransport) InstallSnapshot(id hraft.ServerID, addr hraft.ServerAddre
 	if err != nil {
 		return err
 	}
-	// An older release that has not sent its status yet rejects version 2, and Raft tries again.
 	version := byte(snapshotRows)
-	if status.LevelKnown() && *status.Level < feature.Level5 {
-		version = snapshotWhole
-	} else if status.SnapshotDelta {
+	if status.SnapshotDelta {
 		version = snapshotDelta
 	}
 	meta, stream, err := t.r.snaps.open(version, datadir.NameOf(proto.NodeID(id)))
@@ -167,10 +163,7 @@ func (r *Replica) leaderOrigin() Origin {
 
 // commit completes, verifies and activates a snapshot whose stream has arrived.
 func (k *sink) commit() (integrity.Transfer, error) {
-	switch {
-	case k.version == snapshotWhole:
-		return integrity.Transfer{}, k.in.Commit(k.got)
-	case k.origin.Supply == nil:
+	if k.origin.Supply == nil {
 		return integrity.Transfer{}, errors.New("the node is starting")
 	}
 	ask := func(flag ...byte) func([]byte) ([]byte, error) {

@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/clock"
@@ -54,10 +53,6 @@ func (r *Replica) ServeDate([]byte) ([]byte, error) {
 // ResetDate lowers the replicated wall time to the agreed date. This replica must be serving as leader.
 func (r *Replica) ResetDate(ctx context.Context) error {
 	d := &r.date
-	if r.Engine.Level() < feature.Level7 {
-		return errs.New(errs.Unsupported, "resetting the date needs feature level %d", feature.Level7).
-			WithHint("upgrade every node, then run tercet cluster finalize")
-	}
 	agreed, ok := d.survey(ctx)
 	if !ok || agreed.High-agreed.Low > 2*proto.DateSkewMax {
 		return errs.New(errs.Precondition, "no majority of the nodes agrees on the date").
@@ -72,10 +67,6 @@ func (r *Replica) ResetDate(ctx context.Context) error {
 
 // bootstrap proposes a cluster's first command, whose timestamp becomes the agreed date. It does not block.
 func (d *dateKeeper) bootstrap(first *proto.Init) {
-	if first.Level < feature.Level6 { // older releases do not report their clocks
-		d.r.Service.Urge(first, nil)
-		return
-	}
 	d.r.tasks.Go(func() {
 		if agreed, ok := d.survey(context.Background()); ok { // otherwise watchOpening starts over
 			d.r.Clock.Bootstrap(agreed.Low)
@@ -87,9 +78,6 @@ func (d *dateKeeper) bootstrap(first *proto.Init) {
 // resumed reports whether the leader of a term may serve. Otherwise it begins to count the downtime,
 // and opens the service afterwards. It does not block.
 func (d *dateKeeper) resumed(term uint64) bool {
-	if d.r.Engine.Level() < feature.Level6 {
-		d.r.Clock.Resume()
-	}
 	if d.r.Clock.Continuous() {
 		return true
 	}
@@ -105,7 +93,7 @@ func (d *dateKeeper) resumed(term uint64) bool {
 // step records a step of the voters' clocks, so that timestamps follow it and the next outage does not count it as downtime.
 func (d *dateKeeper) step() {
 	term := d.r.OpenTerm()
-	if term == 0 || d.r.Engine.Level() < feature.Level6 || time.Since(d.askedAt) < dateEvery {
+	if term == 0 || time.Since(d.askedAt) < dateEvery {
 		return
 	}
 	if _, differs := d.nearest(d.own()); differs || !d.r.cfg.VirtualClock && time.Since(d.askedAt) >= dateIdleEvery {
@@ -116,7 +104,7 @@ func (d *dateKeeper) step() {
 
 // uncounted estimates the downtime that no leader has counted yet, by this node's clock alone.
 func (d *dateKeeper) uncounted() int64 {
-	if d.r.Clock.Continuous() || d.r.Engine.Level() < feature.Level6 {
+	if d.r.Clock.Continuous() {
 		return 0
 	}
 	s := d.r.Engine.Date()
@@ -154,10 +142,9 @@ func (d *dateKeeper) correct(ctx context.Context, agreed clock.Bounds, why dateC
 
 // nearest returns the offset within the bounds that is nearest to the replicated one, and whether they differ.
 //
-// A virtual clock is never lowered, since it is ahead on purpose. Nor is a single voter's date below feature level 7, where the next
-// start would count the correction of a slow clock as downtime.
+// A virtual clock is never lowered, since it is ahead on purpose.
 func (d *dateKeeper) nearest(b clock.Bounds) (offset int64, differs bool) {
-	if d.r.cfg.VirtualClock || d.r.Engine.Level() < feature.Level7 && len(d.r.Voters()) == 1 {
+	if d.r.cfg.VirtualClock {
 		b.High = math.MaxInt64
 	}
 	return b.Correct(d.r.Engine.Date().Offset)

@@ -21,7 +21,7 @@ var boundariesKey = []byte("TermBoundaries")
 const hashTable = "scrub"
 
 // HashState returns the command after whose entry every replica adds its state hash to its
-// history. It is valid at every feature level, and older releases only store it.
+// history.
 func HashState() proto.Command {
 	return &proto.Document{Table: hashTable, Key: "hash", Value: []byte("{}")}
 }

@@ -75,9 +75,6 @@ func (r *Replica) NoteCommitted(index uint64) {
 	r.horizon.known = max(r.horizon.known, index)
 }
 
-// LogsMessages implements notify.Log.
-func (r *Replica) LogsMessages() bool { return r.Engine.Level() >= notify.Level }
-
 // OnMessages implements notify.Log.
 func (r *Replica) OnMessages(applied func(uint64, []notify.Message)) { r.onMessages.Store(&applied) }
 

@@ -74,7 +74,8 @@ func open(cfg Config, limit uint64) (*Replica, error) {
 	r.config.Store(&hraft.Configuration{})
 	r.snaps = newSnapshots(eng, roomOf(cfg.Store, cfg.WAL), r.log)
 	r.snaps.releaseSpares = cfg.WAL.ReleaseSpares
-	r.snaps.verify, r.snaps.sender, r.snaps.origin = cfg.VerifyStore, r.leaderName, r.leaderOrigin
+	r.snaps.verify = func() error { return cfg.VerifyStore(false) }
+	r.snaps.sender, r.snaps.origin = r.leaderName, r.leaderOrigin
 	r.snaps.stop, r.snaps.grace = r.tasks.Done(), cmp.Or(cfg.Test.InstallGrace, installGrace)
 	if err := r.openLog(); err != nil {
 		return nil, errors.Join(damaged(datadir.NameOf(cfg.ID), err), r.Close())
@@ -156,7 +157,7 @@ func (r *Replica) buildService() {
 		Pressed: r.pressed, SyncTime: r.cfg.SyncTime, Refuse: r.refuse, Watermark: watermark, Holding: r.holding, Intended: r.RecordedZones,
 		RefuseWait: budget.RefuseNames,
 		Confirm:    r.reads.confirm, WhenCurrent: r.whenCurrent,
-		Spawn: r.tasks.Go, Fatal: r.cfg.Fatal, Warn: r.log.Warn, Publishes: r.cfg.Publishes, BytesMax: r.cfg.QueueBytes})
+		Spawn: r.tasks.Go, Fatal: r.cfg.Fatal, Warn: r.log.Warn, BytesMax: r.cfg.QueueBytes})
 	r.machine.fx.Waits = r.Service.Waits
 }
 
@@ -210,6 +211,21 @@ func (r *Replica) recoveredClock() *clock.Clock {
 		}
 	}
 	return c
+}
+
+// StoredLevel returns the feature level of the applied state, or that of the log's last command if it is higher: a
+// leader has then applied the raise, although this node has not learned yet that it is committed.
+func (r *Replica) StoredLevel() uint32 {
+	level := r.Engine.Level()
+	applied, _ := r.Engine.Applied()
+	var l hraft.Log
+	for index := r.Log.Last(); index > applied && r.Log.Store.GetLog(index, &l) == nil; index-- {
+		if l.Type == hraft.LogCommand {
+			info, _ := proto.InspectEntry(l.Data) // an unreadable entry is reported when it is applied
+			return max(level, info.Level)
+		}
+	}
+	return level
 }
 
 // damagedStore returns a StartError if err is a corruption of the store, and otherwise nil.

@@ -11,16 +11,13 @@ import (
 )
 
 // ExportSnapshot checkpoints the applied state and streams it in the snapshot format. The caller closes the stream.
-// With rows it has no packs, and SupplyPayloads serves it until then.
-func (r *Replica) ExportSnapshot(rows bool) (*hraft.SnapshotMeta, io.ReadCloser, error) {
+// It has no packs, and SupplyPayloads serves it until then.
+func (r *Replica) ExportSnapshot() (*hraft.SnapshotMeta, io.ReadCloser, error) {
 	if _, err := r.Engine.Checkpoint(); err != nil {
 		r.cfg.Fatal(err)
 		return nil, nil, err
 	}
-	if rows {
-		return r.snaps.open(snapshotRows, "a repair")
-	}
-	return r.snaps.open(snapshotWhole, "a repair")
+	return r.snaps.open(snapshotRows, "a repair")
 }
 
 // CreateStore creates a store in the empty directory o.Dir from a stream of ExportSnapshot. The store is verified and durable when

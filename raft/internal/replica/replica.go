@@ -47,8 +47,7 @@ type Config struct {
 	// SlowMargin is insync.Policy.SlowMargin. Syncs returns the report for this node's status message.
 	SlowMargin time.Duration
 	Syncs      func() *insync.Syncs
-	// Publishes is the durability of a publish that specifies none. QueueBytes limits the leader's queue.
-	Publishes  proposal.Require
+	// QueueBytes limits the leader's queue.
 	QueueBytes int64
 	// LogEntriesMax limits the entries that the log keeps for other members.
 	LogEntriesMax uint64
@@ -70,6 +69,8 @@ type Config struct {
 	Tick func()
 	// FirstLevel returns the feature level that a new cluster starts with.
 	FirstLevel func() uint32
+	// LevelMin is the feature level to which a leader raises a lower one before it serves.
+	LevelMin uint32
 	// Bootstrapping reports whether the cluster has no ID yet. An election is then expected, and is not logged as a warning.
 	Bootstrapping func() bool
 	// VerifyStore checks the tables before a snapshot is sent. With payloads, it checks and repairs

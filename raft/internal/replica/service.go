@@ -148,7 +148,15 @@ func (r *Replica) opened(term uint64) {
 	if r.Raft.State() != hraft.Leader || r.Raft.CurrentTerm() != term || r.stalled.Load() || r.tasks.Stopping() {
 		return
 	}
-	if r.opensIn.Load() != term || !r.date.resumed(term) {
+	if r.opensIn.Load() != term {
+		return
+	}
+	if level := r.Engine.Level(); level < r.cfg.LevelMin {
+		r.log.Info("raising the feature level", "from", level, "to", r.cfg.LevelMin)
+		r.Service.Urge(&proto.Level{Level: r.cfg.LevelMin}, nil) // once it is applied, this function is called again
+		return
+	}
+	if !r.date.resumed(term) {
 		return
 	}
 	r.opensIn.Store(0)

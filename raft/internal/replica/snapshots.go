@@ -39,12 +39,10 @@ import (
 //	header crc   u32   CRC-32C of the header
 //	{ content | CRC-32C of the content u32 }*   one per file, in the header's order
 //
-// Numbers are little-endian. The size is known beforehand, as hraft requires. Version 1 has all
-// files. Version 2 has no packs: its receiver asks for the payloads that it lacks (catchup.go).
+// Numbers are little-endian. The size is known beforehand, as hraft requires. Version 2 has no packs: its receiver asks for the payloads that it lacks (catchup.go).
 // Version 3 has no files: its receiver also asks for the rows in which it differs.
 const (
 	snapshotMagic     = 0x54534e50
-	snapshotWhole     = 1
 	snapshotRows      = 2
 	snapshotDelta     = 3
 	snapshotHeaderMax = 16 << 20
@@ -84,15 +82,14 @@ type snapshots struct {
 	log           hclog.Logger
 	// grace is how long the log is kept after a snapshot was sent: installGrace, except in tests.
 	grace time.Duration
-	// verify checks the tables, and optionally the payloads, before an export.
-	verify func(payloads bool) error
+	// verify checks the tables before an export.
+	verify func() error
 	// origin returns where the snapshot that is arriving gets its payloads, and sender names its node.
 	origin func() Origin
 	sender func() string
 	// verifiedAt is when the store's checksums were last verified, or zero if a follower has read a snapshot since. The semaphore sending
 	// guards it.
-	verifiedAt       time.Time
-	verifiedPayloads bool
+	verifiedAt time.Time
 	// shortage is set while the last snapshot was refused for lack of room.
 	shortage atomic.Pointer[shortage]
 	// deltaFailed is set if the last snapshot was of version 3 and failed for another reason, such as
@@ -102,7 +99,7 @@ type snapshots struct {
 	// installing is set from the start of a received snapshot until the engine has opened it, or it has failed.
 	installing atomic.Pointer[catchup.Install]
 
-	// supplying is the latest export of version 2 or 3, or nil.
+	// supplying is the latest export, or nil.
 	supplying    atomic.Pointer[export]
 	pins         pin.Set
 	verification verification
@@ -120,7 +117,7 @@ type snapshots struct {
 func newSnapshots(e *engine.Engine, room func() int64, log hclog.Logger) *snapshots {
 	return &snapshots{store: e, room: room, log: log, grace: installGrace,
 		releaseSpares: func(bool) {},
-		exports:       make(map[*export]struct{}), sending: make(chan struct{}, 1), verify: func(bool) error { return nil },
+		exports:       make(map[*export]struct{}), sending: make(chan struct{}, 1), verify: func() error { return nil },
 		origin: func() Origin { return Origin{} }, sender: func() string { return "the leader" }}
 }
 
@@ -156,7 +153,7 @@ func (s *snapshots) open(version byte, receiver string) (*hraft.SnapshotMeta, io
 	case <-s.stop:
 		return nil, nil, hraft.ErrRaftShutdown
 	}
-	x, err := s.export(version == snapshotWhole)
+	x, err := s.export()
 	if err != nil {
 		s.verifiedAt = time.Time{}
 		<-s.sending
@@ -177,9 +174,7 @@ func (s *snapshots) open(version byte, receiver string) (*hraft.SnapshotMeta, io
 	s.mu.Lock()
 	s.exports[e] = struct{}{}
 	s.mu.Unlock()
-	if version != snapshotWhole {
-		s.supplying.Store(e)
-	}
+	s.supplying.Store(e)
 	s.log.Info("sending a snapshot", "to", receiver, "index", x.Meta.Index, "term", x.Meta.Term, "bytes", size, "files", len(x.Files))
 	return hraftMeta(x.Meta, "", size), e, nil
 }
@@ -192,15 +187,12 @@ func sizeOf(files []engine.ExportFile) (size int64) {
 }
 
 // export verifies the store and exports its checkpoint. The caller holds the semaphore sending.
-func (s *snapshots) export(whole bool) (*engine.Export, error) {
-	if time.Since(s.verifiedAt) > verifiedFor || whole && !s.verifiedPayloads {
-		if err := s.verify(whole); err != nil {
+func (s *snapshots) export() (*engine.Export, error) {
+	if time.Since(s.verifiedAt) > verifiedFor {
+		if err := s.verify(); err != nil {
 			return nil, fmt.Errorf("verifying the snapshot to be sent: %w", err)
 		}
-		s.verifiedAt, s.verifiedPayloads = time.Now(), whole
-	}
-	if whole {
-		return s.store.Export()
+		s.verifiedAt = time.Now()
 	}
 	return s.store.ExportRows()
 }
@@ -390,7 +382,7 @@ type sink struct {
 	w    *io.PipeWriter
 	done chan error
 	over bool
-	// version is the format's. Version 1 does not use origin.
+	// version is the format's.
 	version byte
 	origin  Origin
 	// fileBytes is the size of the stream's files, and room what was available before they came.
@@ -520,7 +512,7 @@ func (k *sink) receiveFile(r io.Reader, f engine.ExportFile) error {
 
 func decodeSnapshotHeader(b []byte) (proto.Meta, []engine.ExportFile, error) {
 	r := codec.Reader{Rest: b}
-	if v := r.Byte(); v < snapshotWhole || v > snapshotDelta {
+	if v := r.Byte(); v < snapshotRows || v > snapshotDelta {
 		return proto.Meta{}, nil, fmt.Errorf("snapshot version %d is unknown", v)
 	}
 	m := proto.Meta{Index: r.Uvarint(), Term: r.Uvarint(), ConfigurationIndex: r.Uvarint()}

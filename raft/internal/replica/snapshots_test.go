@@ -2,6 +2,7 @@ package replica
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"io"
 	"strings"
@@ -51,7 +52,14 @@ func snapshotPair(t *testing.T) (from, to *engine.Engine, source, target *snapsh
 		t.Fatal(err)
 	}
 	room := func() int64 { return 1 << 40 }
-	return from, to, newSnapshots(from, room, hclog.NewNullLogger()), newSnapshots(to, room, hclog.NewNullLogger())
+	source, target = newSnapshots(from, room, hclog.NewNullLogger()), newSnapshots(to, room, hclog.NewNullLogger())
+	target.origin = func() Origin {
+		return Origin{Supply: func(request []byte) ([]byte, error) {
+			_, index := binary.Uvarint(request)
+			return from.SupplyPayloads(request[index:])
+		}}
+	}
+	return from, to, source, target
 }
 
 // stream reads the one snapshot of a store.
@@ -61,14 +69,14 @@ func stream(t *testing.T, s *snapshots) (*hraft.SnapshotMeta, []byte) {
 	if err != nil || len(list) != 1 {
 		t.Fatalf("%+v, %v", list, err)
 	}
-	meta, r, err := s.open(snapshotWhole, "n2")
+	meta, r, err := s.open(snapshotRows, "n2")
 	if err != nil {
 		t.Fatal(err)
 	}
 	stopped := make(chan struct{})
 	close(stopped)
 	s.stop = stopped
-	if _, _, err := s.open(snapshotWhole, "n2"); err == nil {
+	if _, _, err := s.open(snapshotRows, "n2"); err == nil {
 		t.Fatal("two snapshots are sent at a time")
 	}
 	s.stop = nil
@@ -179,14 +187,14 @@ func TestSnapshotDamage(t *testing.T) {
 // A snapshot whose receiver does not come is given up, and holds neither files nor log; the next one is fresh.
 func TestSnapshotThatNobodyReads(t *testing.T) {
 	_, _, source, _ := snapshotPair(t)
-	_, r, err := source.open(snapshotWhole, "n2")
+	_, r, err := source.open(snapshotRows, "n2")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for p := range source.pins.All {
 		p.Expire(time.Now().Add(stallTimeout), false)
 	}
-	_, next, err := source.open(snapshotWhole, "n2") // for another node
+	_, next, err := source.open(snapshotRows, "n2") // for another node
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -206,7 +214,7 @@ func TestSnapshotThatNobodyReads(t *testing.T) {
 func TestSlowReceiverGetsLongerTimeouts(t *testing.T) {
 	_, _, source, _ := snapshotPair(t)
 	for attempt, stalls := range []bool{true, false, true} {
-		_, r, err := source.open(snapshotWhole, "n2")
+		_, r, err := source.open(snapshotRows, "n2")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -225,7 +233,7 @@ func TestSlowReceiverGetsLongerTimeouts(t *testing.T) {
 }
 
 func FuzzSnapshotHeader(f *testing.F) {
-	f.Add([]byte{snapshotWhole, 1, 1, 1, 0, 0})
+	f.Add([]byte{snapshotRows, 1, 1, 1, 0, 0})
 	f.Add([]byte{snapshotRows, 1, 1, 1, 1, 'c', 1, 1, 'f', 5})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		_, files, err := decodeSnapshotHeader(b)

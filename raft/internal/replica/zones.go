@@ -16,8 +16,7 @@ import (
 
 // Durability "all" requires the intended number of zones: the number of voters, or the number stored under this key of the replicated
 // configuration if that is larger. The key is written before a member's removal, a recovery or a restore reduces the voters, and only
-// SetIntendedZones lowers it. Configuration keys exist at every feature level, so nodes of an earlier release replicate it without
-// interpreting it.
+// SetIntendedZones lowers it.
 const (
 	clusterTable = "cluster"
 	zonesKey     = "zones"

@@ -110,7 +110,7 @@ const (
 	// recorded under the command's sequence number.
 	StillWaiting
 	// Deferred: the command is still waiting for a large group, and has had no effect. The sender resends it under a new sequence number,
-	// a long poll also after its time. It is sent from feature level 8 on.
+	// a long poll also after its time.
 	Deferred
 )
 

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"sync"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/syncutil"
@@ -99,10 +98,10 @@ func (f *Fence) block(session proto.IntakeID) {
 }
 
 // Mark counts a new entry, and prepends an proto.Fence command to its commands while writes are held back for a script, or if client sessions that the
-// engine blocked for exceeding its work budget must be unblocked. It prepends nothing below feature level 4.
-func (f *Fence) Mark(ops []*command.Op, level uint32) []*command.Op {
+// engine blocked for exceeding its work budget must be unblocked.
+func (f *Fence) Mark(ops []*command.Op) []*command.Op {
 	f.gathered++
-	if level < feature.Level4 || !f.up && f.resume == 0 {
+	if !f.up && f.resume == 0 {
 		return ops
 	}
 	mark := command.OwnOp((&proto.Fence{Resume: f.resume}).AppendTo(nil))

@@ -7,10 +7,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft/internal/clock"
@@ -121,11 +119,7 @@ func (s *Runner) Run(stop <-chan struct{}) {
 			return
 		}
 		s.committed = false
-		if s.env.Engine.Level() >= feature.Level4 {
-			s.runTransaction(stop, calls)
-		} else {
-			s.runBatch(calls)
-		}
+		s.runTransaction(stop, calls)
 		if !s.env.Fence.AwaitEffects(stop) {
 			return
 		}
@@ -236,58 +230,6 @@ func (s *Runner) putBack(calls []*scriptCall) {
 	s.queue = append(calls, s.queue...)
 }
 
-// runBatch runs a batch of scripts at feature level 3, where each script is replicated as the write commands that it issued.
-func (s *Runner) runBatch(calls []*scriptCall) {
-	fence, env := s.env.Fence, &s.env
-	fn, epoch := s.fn.Load(), fence.OpenEpoch()
-	if fn == nil || epoch == 0 {
-		fence.Lower()
-		sendBack(calls)
-		return
-	}
-	spec := env.Engine.Speculate(env.Clock.Now())
-	var effects, reads []*command.Op
-	var conflicted *scriptCall
-	size, began, n := 0, time.Now(), 0
-	for ; n < len(calls); n++ {
-		c := calls[n]
-		o := c.o
-		if n > 0 && (spec.Ended() || size >= limits.EntryBytesTarget || time.Since(began) >= limits.ScriptBatchTime) {
-			break
-		}
-		if !o.Claim() {
-			o.EndAgain(false)
-			continue
-		}
-		c.streams = spec.Streams()
-		reply := (*fn)(spec, proto.ScriptRequest(o.Bytes))
-		if spec.Conflict() {
-			conflicted = c
-			continue
-		}
-		// A script that wrote nothing, after no script of its batch did, needs no log entry. A retry always does: only the log knows
-		// whether an earlier attempt was applied.
-		if !spec.Wrote() && len(effects) == 0 && !o.Repeat {
-			o.Reply.Stream = &proto.StreamResult{Value: reply}
-			reads = append(reads, o)
-			spec.Skip()
-			continue
-		}
-		cmd, stores := spec.Commit(reply)
-		if size += len(cmd) + proto.EntryOverhead; size > command.BytesMax && len(effects) > 0 {
-			break
-		}
-		effects = append(effects, c.standIn(cmd, stores))
-	}
-	spec.Close()
-	s.putBack(calls[n:])
-	fence.ProposeEffects(effects, epoch, false)
-	if conflicted != nil {
-		conflicted.retry()
-	}
-	s.confirmReads(reads, epoch)
-}
-
 // confirmReads finishes read-only requests, once a majority has confirmed that this node was the leader when they ran (R7).
 func (s *Runner) confirmReads(ops []*command.Op, epoch uint64) {
 	if len(ops) == 0 {
@@ -327,13 +269,10 @@ func (c *scriptCall) standIn(cmd []byte, stores bool) *command.Op {
 
 // Finish implements origin.
 func (c *scriptCall) Finish(standIn *command.Op, out command.Outcome) {
-	switch {
-	case out.Kind != command.Replied || standIn.Disposition() == command.Applied:
+	// A request whose commit had a conflict stays with its transaction, which runs it again.
+	if out.Kind != command.Replied || standIn.Disposition() == command.Applied {
 		c.o.Reply = standIn.Reply
 		c.end(out)
-	case standIn.Kind == proto.CmdScriptEffects:
-		// Run the script again, because keys that it read have changed since. At feature level 4, the transaction does that instead.
-		c.retry()
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
-// From feature level 4 the leader runs each batch of scripts in an engine.Transaction. It does the same for commands that the engine
+// The leader runs each batch of scripts in an engine.Transaction. It does the same for commands that the engine
 // returned unapplied because they exceed a log entry's work budget. See compat/SCRIPTS.md.
 
 // commitsMax is the number of attempts to commit a transaction, with other writes held back, before its scripts are run again.
