@@ -131,13 +131,10 @@ func (c *conn) logAudit(name, on string) {
 	c.s.log.Info("audit", "who", strconv.Quote(c.user.Name), "did", strings.ToUpper(strings.ReplaceAll(name, "|", " ")), "on", on, "client", c.nc.RemoteAddr().String())
 }
 
-// topicLister is a Backend that knows its topics without reading the store. *raft.Node is one.
-type topicLister interface{ HasTopic(name string) bool }
-
 // namesStream reports whether any of the keys is a stream in this node's local state, or the look-up fails.
 func (c *conn) namesStream(keys [][]byte) bool {
-	if topics, ok := c.s.backend.(topicLister); ok && !slices.ContainsFunc(keys, func(key []byte) bool {
-		return topics.HasTopic(kv.Qualify(int(c.db), argv.View(key)))
+	if c.s.replica != nil && !slices.ContainsFunc(keys, func(key []byte) bool {
+		return c.s.replica.HasTopic(kv.Qualify(int(c.db), argv.View(key)))
 	}) {
 		return false
 	}

@@ -12,7 +12,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tercet.dev/tercet/compat/internal/conn/pipeline"
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/limits"
@@ -144,21 +143,6 @@ func TestRememberedNames(t *testing.T) {
 	c.nc.Close()
 	waitFor(t, "the reader to end", func() bool { return k.replies.Status().ReadEnded })
 	waitFor(t, "the memory to be given back", func() bool { return s.memory.Used() == 0 })
-}
-
-// TestKeysOfLargeStore: KEYS answers what fits, and otherwise says what to use.
-func TestKeysOfLargeStore(t *testing.T) {
-	f := newFake()
-	f.status.Level = feature.Level2
-	f.query = func(q proto.Query) (proto.Answer, error) {
-		a := &proto.StreamAnswer{Next: q.Stream.Cursor + 1}
-		for range 1000 {
-			a.Keys = append(a.Keys, proto.KeyInfo{Name: strings.Repeat("k", 1000), Type: proto.KeyString})
-		}
-		return proto.Answer{Stream: a}, nil
-	}
-	_, addr := start(t, Options{Backend: f, Limits: Limits{OutputBytes: 1 << 20}})
-	dial(t, addr).want("KEYS *", "-ERR too many keys: use SCAN")
 }
 
 // TestHTTPIsLogged: whoever speaks HTTP is cut off, and the log says so.

@@ -7,14 +7,12 @@ import (
 	"tercet.dev/tercet/compat/internal/access/permit"
 	"tercet.dev/tercet/compat/internal/commands/argv"
 	"tercet.dev/tercet/compat/internal/commands/command"
-	"tercet.dev/tercet/compat/internal/commands/oldkeys"
 	"tercet.dev/tercet/compat/internal/commands/operation"
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/internal/conn/memory"
 	"tercet.dev/tercet/compat/internal/conn/pipeline"
 	"tercet.dev/tercet/compat/internal/conn/setrun"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/codec"
@@ -68,15 +66,6 @@ func rowBuilder(spec *command.Spec, row *kv.Command) func(*conn, [][]byte) (oper
 		if text := permit.RefuseKeys(row, a, c.s.databases()); text != "" {
 			return c.fail(text)
 		}
-		if old, err := c.s.lacksRow(spec, a); err != nil {
-			return c.fail(render.ErrorText(err))
-		} else if old {
-			op, err := oldkeys.Build(spec, c.user, a)
-			if err != nil {
-				return c.fail(err.Error())
-			}
-			return op, true
-		}
 		op := operation.Op{Call: row, Format: formatCall, Block: operation.NoBlock}
 		for _, arg := range a {
 			op.Size += len(arg) + 4
@@ -89,22 +78,10 @@ func rowBuilder(spec *command.Spec, row *kv.Command) func(*conn, [][]byte) (oper
 		case reads:
 			op.Runs = len(a) <= runArgumentsMax
 		case row.Name == "set":
-			op.Runs = setrun.Accepts(a) && (c.runs.HasSets() || c.r.Buffered() > 0) && c.s.cluster.Reached(feature.Level5)
+			op.Runs = setrun.Accepts(a) && (c.runs.HasSets() || c.r.Buffered() > 0)
 		}
 		return op, true
 	}
-}
-
-// lacksRow reports whether a data command must be built for a cluster below feature level 3.
-func (s *Server) lacksRow(spec *command.Spec, args [][]byte) (bool, error) {
-	if s.cluster.Reached(kv.FirstLevel) {
-		return false, nil
-	}
-	if !oldkeys.DependsOnLevel(spec, args) {
-		return true, nil
-	}
-	has, err := s.cluster.HasLevel(kv.FirstLevel)
-	return !has, err
 }
 
 // bind gives the operation of a data command its engine command or query, and makes a query count its

@@ -5,13 +5,12 @@ import (
 	"strings"
 	"testing"
 
+	"tercet.dev/tercet/compat/internal/cluster/clusterstate"
 	"tercet.dev/tercet/compat/internal/commands/argv"
 	"tercet.dev/tercet/compat/internal/commands/command"
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/kv"
-	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
@@ -99,38 +98,29 @@ func TestTableCommandLimitsAndRules(t *testing.T) {
 	c.want("INCR n", "-NOPERM User reader has no permissions to run the 'incr' command")
 }
 
-// TestTableCommandBeforeFinalize: nothing reaches a cluster that may still have older nodes, not even part of a transaction.
-func TestTableCommandBeforeFinalize(t *testing.T) {
-	f := newFake()
-	f.status.Level = kv.FirstLevel - 1
-	f.query = func(proto.Query) (proto.Answer, error) { return proto.Answer{}, errs.Of(errs.Unsupported) }
-	_, addr := start(t, Options{Backend: f})
-	dial(t, addr).check([][2]string{
-		{"STRLEN k", "-ERR 'strlen' needs feature level 3: upgrade all nodes, then run tercet cluster finalize"},
-		{"MULTI", "+OK"},
-		{"SET k 1", "+QUEUED"},
-		{"INCR k", "-ERR 'incr' needs feature level 3…"},
-		{"EXEC", "-EXECABORT…"},
-	})
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if len(f.commands) > 0 {
-		t.Errorf("proposed: %+v", f.commands)
-	}
-}
-
-// lagging is a node that has not applied the entry that raised the feature level.
+// lagging is a node that has yet to apply the entry that raised an old feature level.
 type lagging struct{ Backend }
 
 func (l lagging) Status() raft.Status {
 	st := l.Backend.Status()
-	st.Level = kv.FirstLevel - 1
+	st.Level = feature.Oldest - 1
 	return st
 }
 
-func TestTableCommandRightAfterFinalize(t *testing.T) {
-	_, addr := start(t, Options{Backend: lagging{nodetest.Start(t, 1)[0]}})
-	dial(t, addr).want("INCR k", ":1")
+func TestCommandsNeedNoLevelUpToTheOldest(t *testing.T) {
+	backend := lagging{nodetest.Start(t, 1)[0]}
+	_, addr := start(t, Options{Backend: backend})
+	dial(t, addr).check([][2]string{{"INCR k", ":1"}, {"DELEX k", ":1"}})
+	cluster := clusterstate.New(backend)
+	if text := cluster.NeedLevel("x", feature.Oldest); text != "" {
+		t.Error(text)
+	}
+	if text := cluster.NeedLevel("x", feature.Oldest+1); !strings.Contains(text, "run tercet cluster finalize") {
+		t.Errorf("a command of a later level: %q", text)
+	}
+	if text := clusterstate.New(backend.Backend).NeedLevel("x", feature.Max); text != "" {
+		t.Error(text)
+	}
 }
 
 // TestTableCommandsPassThrough: with an upstream, each of them goes there unless its keys are Tercet's.
@@ -169,16 +159,9 @@ func TestTableCommandsPassThrough(t *testing.T) {
 }
 
 func TestEmptyPatternMatchesOnlyTheEmptyKey(t *testing.T) {
-	old := newFake()
-	old.status.Level = feature.Level2
-	old.query = func(proto.Query) (proto.Answer, error) {
-		return proto.Answer{Stream: &proto.StreamAnswer{Keys: []proto.KeyInfo{{Name: "k"}, {Name: ""}}}}, nil
-	}
-	for _, backend := range []Backend{nodetest.Start(t, 1)[0], old} {
-		_, addr := start(t, Options{Backend: backend})
-		c := dial(t, addr)
-		c.do("SET", "k", "v")
-		c.do("SET", "", "v")
-		c.wantLarge("SCAN", c.do("SCAN", "0", "MATCH", ""), "*2|$1|0|*1|$0|")
-	}
+	_, addr := start(t, Options{Backend: nodetest.Start(t, 1)[0]})
+	c := dial(t, addr)
+	c.do("SET", "k", "v")
+	c.do("SET", "", "v")
+	c.wantLarge("SCAN", c.do("SCAN", "0", "MATCH", ""), "*2|$1|0|*1|$0|")
 }

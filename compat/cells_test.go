@@ -8,8 +8,10 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
+	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/raft/access"
 	"tercet.dev/tercet/raft/nodetest"
 )
 
@@ -49,13 +51,20 @@ func TestSealedTopic(t *testing.T) {
 }
 
 // otherCell is a node of a cell other than the first.
-type otherCell struct{ *raft.Node }
+type otherCell struct {
+	*raft.Node
+	access.Store
+}
+
+func (otherCell) LargeMemory() *budget.Pool { return budget.New(1 << 30) }
+func (otherCell) Persist(*access.Table)     {}
+func (otherCell) NoteQuery(*proto.Query)    {}
 
 func (otherCell) RefuseValkey() error { return errors.New("not here") }
 
 func TestOtherCellRefusesData(t *testing.T) {
 	t.Parallel()
-	_, addr := start(t, Options{Backend: otherCell{nodetest.Start(t, 1)[0]}, FlushAllowed: true})
+	_, addr := start(t, Options{Backend: otherCell{Node: nodetest.Start(t, 1)[0]}, FlushAllowed: true})
 	c := dial(t, addr)
 	for _, line := range []string{"GET k", "SET k v", "XADD s * f v", "SCAN 0", "DBSIZE", "FLUSHALL", "EVAL return(1) 0", "WATCH k", "PUBLISH c m", "SUBSCRIBE c"} {
 		c.want(line, "-ERR not here")

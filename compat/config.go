@@ -77,10 +77,9 @@ func cmdConfigGet(c *conn, a [][]byte) {
 	render.Map(&c.w, found...)
 }
 
-// configChange is the change of a replicated parameter, which needs a feature level.
+// configChange is the change of a replicated parameter.
 type configChange struct {
 	name  string
-	level uint32
 	store func(context.Context) error
 }
 
@@ -144,8 +143,8 @@ func storeParameters(c *conn, args [][]byte, changes []*configChange) {
 		c.w.Error("ERR " + changes[0].name + " cannot be set inside a transaction")
 		return
 	}
-	if c.s.cell != nil {
-		if err := c.s.cell.RefuseValkey(); err != nil {
+	if c.s.host != nil {
+		if err := c.s.host.RefuseValkey(); err != nil {
 			c.w.Error("ERR " + err.Error())
 			return
 		}
@@ -154,12 +153,6 @@ func storeParameters(c *conn, args [][]byte, changes []*configChange) {
 	spec, _ := command.Find(args)
 	if c.admission.unconfirmed && !c.admission.confirm(spec, args) {
 		return
-	}
-	for _, change := range changes {
-		if text := c.s.cluster.NeedLevel(change.name, change.level); text != "" {
-			c.w.Error(text)
-			return
-		}
 	}
 	c.logAudit(spec.Name, quoteArguments(args[2:]))
 	ctx, cancel := c.requestContext()

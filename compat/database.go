@@ -36,8 +36,10 @@ func (c *conn) parseSelect(a [][]byte) (db uint8, text string) {
 		return 0, ""
 	case c.s.opts.Cluster:
 		return 0, errSelectInCluster
+	case n < 0 || n >= c.s.databases():
+		return 0, argv.ErrDBRange
 	}
-	return uint8(n), c.checkDB("select", n)
+	return uint8(n), ""
 }
 
 // databases returns the number of selectable databases. With an upstream, SELECT is forwarded to it.
@@ -46,17 +48,6 @@ func (s *Server) databases() int64 {
 		return 1
 	}
 	return kv.Databases
-}
-
-// checkDB returns the error for a command that names a database which is not available, or "".
-func (c *conn) checkDB(name string, db int64) string {
-	switch {
-	case db < 0 || db >= c.s.databases():
-		return argv.ErrDBRange
-	case db == 0:
-		return ""
-	}
-	return c.s.cluster.NeedLevel(name, kv.FirstLevel)
 }
 
 func (c *conn) selectDB(db uint8) {

@@ -7,10 +7,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/compat/internal/commands/argv"
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/kv"
-	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/nodetest"
 )
 
@@ -92,18 +89,6 @@ func TestQualifiedNamesAreOrdinaryKeys(t *testing.T) {
 	c.do("XADD", name, "1-1", "f", "v")
 	c.wantLarge("KEYS", c.do("KEYS", "*"), fmt.Sprintf("*1|$%d|%s", len(name), name))
 	c.check([][2]string{{"SELECT 1", "+OK"}, {"EXISTS k", ":0"}})
-}
-
-func TestSelectBeforeFinalize(t *testing.T) {
-	f := newFake()
-	f.status.Level = feature.Level2
-	f.query = func(proto.Query) (proto.Answer, error) { return proto.Answer{}, errs.Of(errs.Unsupported) }
-	_, addr := start(t, Options{Backend: f})
-	dial(t, addr).check([][2]string{
-		{"SELECT 0", "+OK"},
-		{"SELECT 1", "-ERR 'select' needs feature level 3: upgrade all nodes, then run tercet cluster finalize"},
-		{"BRPOP k 0", "-ERR 'brpop' needs feature level 3…"},
-	})
 }
 
 func TestReplyTypes(t *testing.T) {

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/internal/commands/command"
-	"tercet.dev/tercet/compat/internal/commands/oldkeys"
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/internal/conn/pipeline"
 	"tercet.dev/tercet/compat/internal/observe/cmdstats"
@@ -73,8 +72,8 @@ func (c *conn) dispatch(args [][]byte) {
 			return
 		}
 	}
-	if s.cell != nil {
-		if err := s.cell.RefuseValkey(); err != nil && usesData(spec) {
+	if s.host != nil {
+		if err := s.host.RefuseValkey(); err != nil && usesData(spec) {
 			c.reject(spec, "ERR "+err.Error())
 			return
 		}
@@ -86,14 +85,8 @@ func (c *conn) dispatch(args [][]byte) {
 		c.reject(spec, render.SubscribedOnly(spec.Name))
 		return
 	}
-	if call := handlers[spec.ID].call; call != nil && !s.cluster.Reached(call.MinLevel()) && !oldkeys.Has(spec.Name) {
-		if text := c.s.cluster.NeedLevel(call.Name, call.MinLevel()); text != "" {
-			c.reject(spec, text)
-			return
-		}
-	}
-	if isScripting(spec) {
-		if text := c.s.scripts.NeedLevel(spec, args); text != "" {
+	if call := handlers[spec.ID].call; call != nil {
+		if text := s.cluster.NeedLevel(call.Name, call.MinLevel()); text != "" {
 			c.reject(spec, text)
 			return
 		}

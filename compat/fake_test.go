@@ -16,6 +16,7 @@ import (
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/origin"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/internal/testing/resptest"
@@ -259,3 +260,7 @@ func (c *client) closed(rest string) {
 		c.t.Errorf("until the end: %q, %v; want %q", s, err, rest)
 	}
 }
+
+func (f *fakeBackend) HasQuorum() bool { return f.Status().Health != raft.NoQuorum }
+
+func (*fakeBackend) OnKeyOrigins(func([]string, []origin.Command)) {}

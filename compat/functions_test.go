@@ -5,16 +5,9 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
-	"time"
 
-	"tercet.dev/tercet/compat/internal/cluster/clusterstate"
-	"tercet.dev/tercet/engine/feature"
-	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
-	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/raft/nodetest"
 )
 
 // load loads or replaces a library. want is a prefix of the reply.
@@ -119,29 +112,6 @@ func TestFunctionsThroughFailover(t *testing.T) {
 	}
 	waitFor(t, "a new leader", func() bool { return other.do("EXISTS", "n") == ":0" })
 	other.want("FCALL add 1 n two", ":2")
-}
-
-func TestFunctionsBeforeFinalize(t *testing.T) {
-	f := newFake()
-	f.status.Level = feature.Level5
-	f.query = func(proto.Query) (proto.Answer, error) { return proto.Answer{}, errs.Of(errs.Unsupported) }
-	_, addr := start(t, Options{Backend: f})
-	dial(t, addr).check([][2]string{{"FCALL f 0", "-ERR unknown command 'FCALL', with args beginning with: 'f' '0' ('fcall' needs feature level 6…"}})
-}
-
-// unfinalized is a node that has not yet applied its cluster's feature level.
-type unfinalized struct{ *raft.Node }
-
-func (unfinalized) Status() raft.Status { return raft.Status{Level: feature.Level2} }
-
-func TestLaggingNodeLearnsEachLevelFromTheLeader(t *testing.T) {
-	t.Parallel()
-	cluster := clusterstate.New(unfinalized{nodetest.Start(t, 1)[0]}, time.Minute)
-	for level := uint32(feature.Level3); level <= feature.Max; level++ {
-		if text := cluster.NeedLevel("command", level); text != "" {
-			t.Error(text)
-		}
-	}
 }
 
 func TestMissingFeatures(t *testing.T) {

@@ -7,7 +7,6 @@ import (
 	"tercet.dev/tercet/compat/internal/cluster/peers"
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/internal/held"
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/proto"
 )
@@ -39,7 +38,7 @@ func (c *conn) hold(call *proto.Call, keys []byte) *held.Pop {
 
 // changeHeldPatterns returns the change of held.Parameter. It is complete once every reachable node has the value.
 func (s *Server) changeHeldPatterns(value []byte) *configChange {
-	return &configChange{held.Parameter, feature.Level7, func(ctx context.Context) error {
+	return &configChange{held.Parameter, func(ctx context.Context) error {
 		if err := s.holder.Setting.Set(ctx, value); err != nil {
 			return err
 		}

@@ -19,18 +19,6 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// KeyFollower is a Backend that reports changed keys, as *raft.Node does. Without one, CLIENT TRACKING BCAST is unavailable, and every
-// tracked read is invalidated right after its reply.
-type KeyFollower interface {
-	// OnKeys sets the callback for the keys that each applied entry changes; nil means all keys. The callback must not keep the slice.
-	OnKeys(changed func(keys []string))
-}
-
-// originFollower is a KeyFollower that also reports who changed the keys.
-type originFollower interface {
-	OnKeyOrigins(changed func(keys []string, by []origin.Command))
-}
-
 // invalidateChannel is the channel for invalidations that are redirected to a RESP2 client.
 const invalidateChannel = "__redis__:invalidate"
 
@@ -217,7 +205,6 @@ func (c *conn) track(commands ...queued) {
 		return
 	}
 	t.commands++
-	_, reported := c.s.backend.(KeyFollower)
 	caches, pinned := t.bcast || t.tracked(), 0
 	for _, q := range commands {
 		if q.spec.Name == "client|caching" && (t.optIn && is(q.args[2], "yes") || t.optOut && is(q.args[2], "no")) {
@@ -225,7 +212,7 @@ func (c *conn) track(commands ...queued) {
 		}
 		access, h := tracking.Write, &handlers[q.spec.ID]
 		if caches && (q.spec.Is(command.ReadOnly) || isEval(q.spec)) {
-			if access = tracking.Read; !reported || q.spec.Group == "stream" && !t.bcast {
+			if access = tracking.Read; q.spec.Group == "stream" && !t.bcast {
 				access = tracking.Volatile // expiry and XREADGROUP change a stream unreported
 			}
 			if t.tracker == nil {

@@ -43,7 +43,7 @@ func (s *Server) keyEvents() (_ keyevent.Flags, current bool) {
 }
 
 // changeKeyEvents checks a value of CONFIG SET, and returns the change or an error reply. The value in
-// force is no change, so it needs no feature level. Confirming that notifications are off needs no leader either.
+// force is no change. Confirming that notifications are off needs no leader.
 func (s *Server) changeKeyEvents(value []byte) (*configChange, string) {
 	flags, err := keyevent.Parse(string(value))
 	if err != nil {
@@ -58,7 +58,7 @@ func (s *Server) changeKeyEvents(value []byte) (*configChange, string) {
 	case !s.sendsKeyEvents():
 		return nil, configSetFailed(keyevent.Parameter, errImmutable)
 	}
-	return &configChange{keyevent.Parameter, keyevent.Level, func(ctx context.Context) error {
+	return &configChange{keyevent.Parameter, func(ctx context.Context) error {
 		return documents.Write(ctx, s.backend, keyevent.Table, keyevent.Parameter, []byte(flags.String()))
 	}}, ""
 }

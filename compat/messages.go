@@ -73,7 +73,7 @@ func (t *transaction) logs(q queued) bool {
 // buildMessage returns the operation of such a command, or the error text.
 func (c *conn) buildMessage(tally *pubsub.Tally, q queued) (operation.Op, string) {
 	m := pubsub.Message{Shard: q.spec.Name == "spublish", Channel: q.args[1], Payload: q.args[2]}
-	if text := c.s.cluster.RefuseMessage(m.Channel, m.Payload); text != "" {
+	if text := pubsub.RefuseMessage(m.Channel, m.Payload); text != "" {
 		return operation.Op{}, text
 	}
 	if !c.awaitSubscribers(m.Shard, m.Channel, m.Payload) {

@@ -5,7 +5,6 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/internal/syncutil"
 )
 
@@ -153,16 +152,6 @@ func TestFirstArgumentRules(t *testing.T) {
 	for _, rule := range []string{"-select|0", "+select|", "+select|0|1", "+config|foo", "+config|get|x", "+nosuch|1", "+|0"} {
 		admin.check([][2]string{{"ACL SETUSER u " + rule, "-ERR Error in ACL SETUSER modifier '" + rule + "'…"}})
 	}
-
-	old := newFake()
-	old.status.Level = feature.Level3
-	_, addr = start(t, Options{Backend: old})
-	dial(t, addr).check([][2]string{
-		{"ACL SETUSER u +select +config|get -@admin +monitor ~a|b (+get)", "+OK"},
-		{"ACL SETUSER u (+select|0)", "-ERR the rule '+select|0' needs feature level 4…"},
-		{"ACL SETUSER u +increx", "-ERR the rule '+increx' needs feature level 8…"},
-		{"ACL SETUSER u -sentinel", "-ERR the rule '-sentinel' needs feature level 4…"},
-	})
 }
 
 func TestScriptShowAndPeakMemory(t *testing.T) {

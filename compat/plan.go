@@ -6,7 +6,6 @@ import (
 	"tercet.dev/tercet/compat/internal/conn/delivery"
 	"tercet.dev/tercet/compat/internal/conn/pipeline"
 	"tercet.dev/tercet/compat/internal/conn/staging"
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/trait"
@@ -104,8 +103,7 @@ func (c *conn) endInput() {
 
 // mayUseRunner implements pipeline.State.Runner. NOLOOP cannot tell whose writes a commit has.
 func (c *conn) mayUseRunner() bool {
-	return c.tracking.noLoop == nil && c.upstream == nil && c.s.cluster.Reached(feature.Level4) &&
-		(c.scripts.Continues(c.user) || c.s.leaderRunsScripts())
+	return c.tracking.noLoop == nil && c.upstream == nil && (c.scripts.Continues(c.user) || c.s.leaderRunsScripts())
 }
 
 // execute takes a command on keys or streams along its route.
@@ -153,7 +151,7 @@ func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation.Op, stal
 // executeSingle runs an operation that is in no batch. Blocking commands get a copy of op, so that the
 // others can leave it on the stack.
 func (c *conn) executeSingle(spec *command.Spec, args [][]byte, op *operation.Op, step pipeline.Step, stale bool) {
-	if op.Paged && c.s.cluster.Reached(feature.Level7) {
+	if op.Paged {
 		delivery.AllowRest(op.Command)
 	}
 	group, _ := op.Command.(*proto.StreamGroup)
@@ -174,7 +172,7 @@ func (c *conn) executeSingle(spec *command.Spec, args [][]byte, op *operation.Op
 		c.submitBulk(op)
 	case step.Sync && op.Polls:
 		c.poll(op)
-	case step.Sync && group != nil && group.Op == proto.GroupDelConsumer && c.s.cluster.Reached(feature.Level8):
+	case step.Sync && group != nil && group.Op == proto.GroupDelConsumer:
 		result, err := deleteConsumerInSteps(*group, c.propose)
 		c.formatResult(op.Format, &result, err)
 		c.replies.Emit()

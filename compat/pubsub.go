@@ -13,18 +13,8 @@ import (
 	"tercet.dev/tercet/compat/internal/conn/memory"
 	"tercet.dev/tercet/compat/internal/conn/pipeline"
 	"tercet.dev/tercet/compat/internal/pubsub"
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/internal/budget"
 )
-
-// Broadcaster carries messages to the front ends of the other nodes. A Backend that is one makes PUBLISH reach the
-// subscribers of all nodes; *raft.Node is one.
-type Broadcaster interface {
-	// Broadcast sends payload to every other reachable node and returns their responses.
-	Broadcast(ctx context.Context, payload []byte) [][]byte
-	// OnBroadcast sets the handler for other nodes' broadcasts.
-	OnBroadcast(answer func(payload []byte) []byte)
-}
 
 // listener adapts a client connection to pubsub.Client.
 type listener struct{ c *conn }
@@ -244,7 +234,7 @@ func (c *conn) awaitRoom(shard bool, channel []byte) bool {
 // publishCommand answers PUBLISH. A message never overtakes the writes that stand before it in the pipeline.
 func publishCommand(shard bool) func(c *conn, a [][]byte) {
 	return func(c *conn, a [][]byte) {
-		if text := c.s.cluster.RefuseMessage(a[1], a[2]); text != "" {
+		if text := pubsub.RefuseMessage(a[1], a[2]); text != "" {
 			c.w.Error(text)
 			return
 		}
@@ -349,7 +339,7 @@ func (s *Server) serveCountSubscribers(args [][]byte) (counts []peers.Item) {
 }
 
 func (s *Server) publishAll(messages []pubsub.Message) []int {
-	return s.relay.PublishAll(messages, len(messages) > 1 && s.cluster.Reached(feature.Level5))
+	return s.relay.PublishAll(messages)
 }
 
 // publish sends a message now, and returns the number of recipients.

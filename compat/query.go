@@ -6,12 +6,10 @@ import (
 	"net"
 	"slices"
 
-	"tercet.dev/tercet/compat/internal/commands/oldkeys"
 	"tercet.dev/tercet/compat/internal/commands/operation"
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/internal/conn/replies"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
@@ -67,13 +65,7 @@ func (c *conn) answerQuery(op *operation.Op, stale bool) {
 		}
 		return c.s.backend.Query(c.reads.context(), q)
 	}
-	var answer proto.Answer
-	var err error
-	if op.Keeps != nil {
-		answer, err = oldkeys.ScanAll(op.Keeps, ask)
-	} else {
-		answer, err = c.readWhole(op.Query, ask)
-	}
+	answer, err := c.readWhole(op.Query, ask)
 	c.formatAnswer(&answer, err, op)
 	c.order.Replied(len(c.w.B))
 	c.replies.Emit()
@@ -124,8 +116,7 @@ func (c *conn) repeatRead(s *replies.Slot, q proto.Query, number uint64) {
 		return
 	}
 	a, err := pager{c.memory, s.Held(), c.query}.read(q)
-	// Below feature level 4 the log answers no large read, so those may pass other reads.
-	if render.IsCommandResult(errs.CodeOf(err)) && !c.repeats.Repeated(number) && (c.repeats.Overwritten(number) || c.s.cluster.Reached(feature.Level4)) {
+	if render.IsCommandResult(errs.CodeOf(err)) && !c.repeats.Repeated(number) {
 		err = errs.New(errs.Overloaded, "the read could not be served ahead of later commands in the pipeline")
 	}
 	s.Complete(raft.Reply{Result: proto.Result{Stream: &proto.StreamResult{Exec: []proto.ExecResult{{Answer: &a}}}}}, err)

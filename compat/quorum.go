@@ -12,7 +12,7 @@ const noQuorum = "no quorum"
 
 // lostQuorum returns an error that names the unreachable voters, or nil if the node has a quorum. It has one during an election.
 func lostQuorum(b Backend) error {
-	if node, ok := b.(interface{ HasQuorum() bool }); ok && node.HasQuorum() {
+	if b.HasQuorum() {
 		return nil
 	}
 	status := b.Status()

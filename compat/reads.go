@@ -20,9 +20,6 @@ const (
 	runReplyBytes, atomicReplyBytes = 32 << 10, 256 << 10
 )
 
-// localKeys is a Backend whose keys can be read directly. *raft.Node is one.
-type localKeys interface{ LocalKeys() keyread.Replica }
-
 // readRun collects consecutive reads of keys. They have no place in the reply queue yet, so they must
 // be answered before any other reply is written, and before the input buffer moves.
 type readRun struct {

@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/compat/internal/commands/render"
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
@@ -198,19 +197,4 @@ func TestMergedSetsKeepTheirOwnOutcomes(t *testing.T) {
 	c.raw("CLIENT REPLY OFF\r\nSET x 0\r\nSELECT 1\r\nSET x 1\r\nCLIENT REPLY ON\r\n")
 	c.wantReply("CLIENT REPLY ON", "+OK")
 	c.check([][2]string{{"GET x", "$1|1"}, {"SELECT 0", "+OK"}, {"GET x", "$1|0"}})
-}
-
-func TestSetsAreNotMergedBelowLevel5(t *testing.T) {
-	b := newFake()
-	b.status.Level = feature.Level4
-	b.submit = func(cmd proto.Command, done func(raft.Reply, error)) {
-		if name := cmd.(*proto.Call).Args[0]; string(name) != "set" {
-			t.Errorf("submitted %s", name)
-		}
-		done(raft.Reply{Result: proto.Result{Stream: &proto.StreamResult{Value: kv.OK.AppendTo(nil)}}}, nil)
-	}
-	_, addr := start(t, Options{Backend: b})
-	if got := strings.Join(dial(t, addr).together("SET a 1", "SET b 2"), " "); got != "+OK +OK" {
-		t.Errorf("replies are %s", got)
-	}
 }

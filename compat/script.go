@@ -16,26 +16,15 @@ import (
 	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/compat/internal/tracking"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/raft"
 )
 
-// scriptHost is a Backend that can run scripts. *raft.Node is one.
-type scriptHost interface {
-	OnScript(run func(s *engine.Speculation, request []byte) (reply []byte))
-}
-
-var _ scriptHost = (*raft.Node)(nil)
-
 // RunScripts installs a script runner on a node that has no Valkey port, so that it can run the scripts of other nodes' clients when it is
 // the leader. New installs one itself. reserveOutboxes has the meaning of Options.ReserveOutboxes.
 func RunScripts(node *raft.Node, log hclog.Logger, reserveOutboxes bool) {
-	var defaults Limits
-	defaults.setDefaults()
 	r := scripting.NewRunner(scripting.Config{
-		Cluster: clusterstate.New(node, defaults.RequestTimeout), Policy: permit.Policy{ReserveOutboxes: reserveOutboxes},
+		Cluster: clusterstate.New(node), Policy: permit.Policy{ReserveOutboxes: reserveOutboxes},
 		Relay: pubsub.NewRelay(pubsub.NewBus(), node, budget.New(0)), Log: scriptLog(log),
 	})
 	node.OnScript(r.Run)
@@ -43,13 +32,10 @@ func RunScripts(node *raft.Node, log hclog.Logger, reserveOutboxes bool) {
 }
 
 func (s *Server) newScriptRunner() *scripting.Runner {
-	config := scripting.Config{Cluster: s.cluster, Policy: s.policy, Relay: s.relay, Refusals: &s.refusals, Log: scriptLog(s.log)}
-	if others, ok := s.backend.(Broadcaster); ok {
-		config.Others = others
-	}
-	r := scripting.NewRunner(config)
-	if host, ok := s.backend.(scriptHost); ok {
-		host.OnScript(r.Run)
+	r := scripting.NewRunner(scripting.Config{Cluster: s.cluster, Policy: s.policy, Relay: s.relay, Refusals: &s.refusals, Log: scriptLog(s.log),
+		Others: s.replica})
+	if s.replica != nil {
+		s.replica.OnScript(r.Run)
 	}
 	return r
 }
@@ -65,7 +51,7 @@ func scriptLog(log hclog.Logger) func(level int, message string) {
 // addUnit adds a script or a transaction to the client's request for the script runner.
 func (c *conn) addUnit(p *scripting.Pending, u *scripting.Unit, step pipeline.Step) {
 	if t := &c.tracking; t.tracker != nil && t.tracked() {
-		u.Tracked = c.s.cluster.Reached(feature.Level5)
+		u.Tracked = true
 		keys, number, format := t.tracker.keys, t.commands, p.Format
 		p.Format = func(w *resp.Buffer, o *scripting.Outcome) {
 			for _, note := range o.Notes {
@@ -141,7 +127,7 @@ func (c *conn) performNote(user string, note scripting.Note) {
 // leaderRunsScripts reports whether the leader is known to have a script runner. A program that embeds
 // nodes need not give each of them one.
 func (s *Server) leaderRunsScripts() bool {
-	_, hosts := s.backend.(scriptHost)
+	hosts := s.replica != nil
 	if _, leads := s.backend.Leading(); leads || !hosts {
 		return hosts
 	}

@@ -7,12 +7,8 @@ import (
 	"tercet.dev/tercet/compat/internal/conn/pipeline"
 	"tercet.dev/tercet/compat/internal/lua/scripting"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 )
-
-// isScripting reports whether a command is about scripts or functions.
-func isScripting(spec *command.Spec) bool { return spec.Group == "scripting" }
 
 // isEval reports whether only the script runner can execute a command.
 func isEval(spec *command.Spec) bool { return handlers[spec.ID].effects.Has(pipeline.Script) }
@@ -76,13 +72,6 @@ func (c *conn) execScripts(t *transaction, watches []proto.Watch, refused map[in
 			c.db = db
 			c.w.Error(execAbort("'" + q.spec.Name + "' cannot be in a transaction with a script"))
 			return
-		case scripting.NeedsGroupGuard(q.spec):
-			// Below feature level 4 a transaction with a script cannot contain this command, so abort the whole transaction.
-			if text := c.s.cluster.NeedLevel(q.spec.Name, feature.Level4); text != "" {
-				c.db = db
-				c.w.Error(execAbort(text))
-				return
-			}
 		}
 		if text != "" {
 			w := resp.Buffer{OnError: c.w.OnError}

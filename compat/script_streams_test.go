@@ -14,9 +14,6 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/command"
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/internal/lua/scripting"
-	"tercet.dev/tercet/engine/feature"
-	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/raft/nodetest"
@@ -76,14 +73,6 @@ func TestGroupCommandsInScripts(t *testing.T) {
 	if got := other.reply(); got != "*1|*2|$1|s|*1|*2|$3|5-0|*2|$1|n|$1|5" {
 		t.Errorf("the blocked consumer got %s", got)
 	}
-}
-
-func TestGroupCommandsBeforeFinalize(t *testing.T) {
-	f := newFake()
-	f.status.Level = feature.Level3
-	f.query = func(proto.Query) (proto.Answer, error) { return proto.Answer{}, errs.Of(errs.Unsupported) }
-	_, addr := start(t, Options{Backend: f})
-	dial(t, addr).check([][2]string{{"MULTI", "+OK"}, {"EVAL return 0", "+QUEUED"}, {"XACK s g 1-1", "+QUEUED"}, {"EXEC", "-EXECABORT…"}})
 }
 
 // Scripts acknowledge and publish beside Valkey and HTTP consumers of the same group, through a change of leader. Each message is

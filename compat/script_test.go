@@ -13,9 +13,6 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/command"
 	"tercet.dev/tercet/compat/internal/lua/script"
 	"tercet.dev/tercet/compat/internal/lua/scripting"
-	"tercet.dev/tercet/engine/kv"
-	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -332,14 +329,6 @@ func TestScriptsOnHotKeysThroughFailover(t *testing.T) {
 	t.Log("a script that came with EVAL at one node is found at another")
 	c.wantScript("return 42", ":42")
 	dial(t, addrs[2]).want("EVALSHA "+script.SHA([]byte("return 42"))+" 0", ":42")
-}
-
-func TestScriptsBeforeFinalize(t *testing.T) {
-	f := newFake()
-	f.status.Level = kv.FirstLevel - 1
-	f.query = func(proto.Query) (proto.Answer, error) { return proto.Answer{}, errs.Of(errs.Unsupported) }
-	_, addr := start(t, Options{Backend: f})
-	dial(t, addr).check([][2]string{{"EVAL return 0", "-ERR 'eval' needs feature level 3…"}, {"SCRIPT LOAD return", "-ERR 'script|load' needs feature level 3…"}})
 }
 
 func TestScriptsPassThrough(t *testing.T) {

@@ -144,8 +144,10 @@ func setDefault[T ~int | ~int64](limit *T, value T) {
 // Stop it like the HTTP server: call Drain, which times out blocked reads, then drain the node, then call Shutdown, and finally close the
 // node.
 type Server struct {
-	backend  Backend
-	cell     cellBackend     // nil if the backend knows no cells
+	backend Backend
+	// replica and host are the backend, or nil if it is not one.
+	replica  replica
+	host     Host
 	keys     keyread.Replica // nil if the backend offers only queries
 	opts     Options
 	log      hclog.Logger
@@ -228,24 +230,16 @@ func New(o Options) (*Server, error) {
 		runID: randomHex(20), zone: o.Backend.Status().Zone,
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	s.cluster = clusterstate.New(o.Backend, o.Limits.RequestTimeout)
+	s.cluster = clusterstate.New(o.Backend)
 	s.counts.rates.last.at = s.started
-	if owner, ok := o.Backend.(budget.Owner); ok {
-		s.large = owner.LargeMemory()
-	}
+	s.useBackend()
 	s.memory = memory.New(o.Limits.MemoryBytes, s.large)
-	s.stager, s.stats = staging.New(o.Backend, s.cluster, o.Limits.RequestTimeout, s.log), cmdstats.New()
+	s.stager, s.stats = staging.New(o.Backend, o.Limits.RequestTimeout, s.log), cmdstats.New()
 	s.bus, s.policy = pubsub.NewBus(), permit.Policy{ReserveOutboxes: o.ReserveOutboxes}
-	others, _ := o.Backend.(pubsub.Transport)
-	s.relay = pubsub.NewRelay(s.bus, others, s.large)
+	s.relay = pubsub.NewRelay(s.bus, s.replica, s.large)
 	s.relay.Missed = s.subscriberCloser()
-	if node, ok := o.Backend.(localKeys); ok {
-		_, unwrapped := node.(*raft.Node)
-		s.keys, s.readsDirectly = node.LocalKeys(), unwrapped || keyread.IsDirect(node)
-	}
 	s.messages = s.newFeed()
-	s.cell, _ = o.Backend.(cellBackend)
-	s.peers.Transport, _ = o.Backend.(peers.Transport)
+	s.peers.Transport = s.replica
 	s.clients.init(s.peers.Transport != nil)
 	s.sentinel, s.sentinelBus = newSentinel(s), pubsub.NewBus()
 	s.peers.Handlers = s.peerHandlers()
@@ -310,14 +304,10 @@ func (s *Server) serve(l net.Listener, sentinelOnly bool) error {
 }
 
 func (s *Server) begin() {
-	if b, ok := s.backend.(Broadcaster); ok {
-		b.OnBroadcast(s.received)
+	if s.replica != nil {
+		s.replica.OnBroadcast(s.received)
 	}
-	if b, ok := s.backend.(originFollower); ok {
-		b.OnKeyOrigins(s.keysChanged)
-	} else if b, ok := s.backend.(KeyFollower); ok {
-		b.OnKeys(func(keys []string) { s.keysChanged(keys, nil) })
-	}
+	s.backend.OnKeyOrigins(s.keysChanged)
 	if s.messages != nil {
 		s.messages.Start()
 	}

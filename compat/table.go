@@ -11,7 +11,6 @@ import (
 	"tercet.dev/tercet/compat/internal/conn/pipeline"
 	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/engine/kv"
-	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft/access/need"
 )
 
@@ -220,9 +219,6 @@ func init() {
 	}
 }
 
-// A queryNoter is a backend that remembers which streams clients read.
-type queryNoter interface{ NoteQuery(*proto.Query) }
-
 func streamHandler(cmd streamcmd.Command) handler {
 	if cmd.Help != nil {
 		return handler{needs: need.Local, local: func(c *conn, a [][]byte) { render.Help(&c.w, a[0], cmd.Help()) }}
@@ -232,8 +228,8 @@ func streamHandler(cmd streamcmd.Command) handler {
 		if err != nil {
 			return c.fail(err.Error())
 		}
-		if readers, ok := c.s.backend.(queryNoter); ok && op.Query != nil {
-			readers.NoteQuery(op.Query)
+		if c.s.host != nil && op.Query != nil {
+			c.s.host.NoteQuery(op.Query)
 		}
 		return op, true
 	}}

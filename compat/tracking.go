@@ -77,7 +77,6 @@ func cmdClientTracking(c *conn, a [][]byte) {
 		c.w.Error(argv.ErrSyntax)
 		return
 	}
-	_, follows := c.s.backend.(KeyFollower)
 	switch {
 	case !t.bcast && len(t.prefixes) > 0:
 		c.w.Error("ERR PREFIX option requires BCAST mode to be enabled")
@@ -89,8 +88,6 @@ func cmdClientTracking(c *conn, a [][]byte) {
 		c.w.Error("ERR You can't specify both OPTIN mode and OPTOUT mode")
 	case t.optIn && old.optOut, t.optOut && old.optIn:
 		c.w.Error("ERR You can't switch OPTIN/OPTOUT mode before disabling tracking for this client, and then re-enabling it with a different mode.")
-	case t.bcast && !follows:
-		c.w.Error("ERR CLIENT TRACKING BCAST is not available here")
 	case t.bcast && len(old.prefixes)+len(t.prefixes) > prefixesMax:
 		c.w.Error("ERR a client may track at most " + itoa(prefixesMax) + " prefixes")
 	default:

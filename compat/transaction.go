@@ -16,7 +16,6 @@ import (
 	"tercet.dev/tercet/compat/internal/observe/cmdstats"
 	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/codec"
@@ -324,10 +323,7 @@ func (c *conn) runsOnLeader(t *transaction) bool {
 			}
 		}
 	}
-	if !delivers && scans < 2 && !t.removesWhatItReads() || !c.s.leaderRunsScripts() {
-		return false
-	}
-	return c.s.cluster.Reached(feature.Level5)
+	return (delivers || scans >= 2 || t.removesWhatItReads()) && c.s.leaderRunsScripts()
 }
 
 // removesWhatItReads reports whether a command may remove stream entries that an earlier one returns. After one apply step, a checkpoint

@@ -411,11 +411,6 @@ func TestPassThroughDatabase(t *testing.T) {
 	c.want("GET k", "$4|none")
 }
 
-// following is a node that could tell of keys that change, and has none.
-type following struct{ *fakeBackend }
-
-func (following) OnKeys(func([]string)) {}
-
 // TestPassThroughTracking: what is read on the upstream under tracking is invalidated behind the reply, as it is in the log.
 func TestPassThroughTracking(t *testing.T) {
 	testenv.Integration(t)
@@ -450,7 +445,7 @@ func TestPassThroughTracking(t *testing.T) {
 	c.want("GET k", "$1|v")
 
 	// Nobody would tell of these.
-	_, addr = start(t, Options{Backend: following{newFake()}, Upstream: Target(r.Addr()), UpstreamKeep: []string{"order*"}})
+	_, addr = start(t, Options{Backend: newFake(), Upstream: Target(r.Addr()), UpstreamKeep: []string{"order*"}})
 	c = dial(t, addr)
 	c.want("CLIENT TRACKING ON BCAST PREFIX order", "+OK")
 	c.want("CLIENT TRACKING OFF", "+OK")

@@ -10,9 +10,6 @@ import (
 
 	"tercet.dev/tercet/compat/internal/access/acl"
 	"tercet.dev/tercet/compat/internal/cluster/peers"
-	"tercet.dev/tercet/compat/internal/commands/command"
-	"tercet.dev/tercet/engine/feature"
-	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/userfile"
@@ -132,8 +129,8 @@ func (s *Server) followUsers() {
 	if s.usersTable == nil {
 		return
 	}
-	if store, ok := s.backend.(access.Store); ok {
-		store.Persist(s.usersTable)
+	if s.host != nil {
+		s.host.Persist(s.usersTable)
 	}
 	s.mu.Lock()
 	if s.ctx.Err() == nil {
@@ -226,9 +223,6 @@ func changeUser(ctx context.Context, b UserDocuments, name string, change userCh
 		if err != nil {
 			return nil, errs.New(errs.InvalidBody, "%s", err.Error())
 		}
-		if err := checkRuleLevel(b, next); err != nil {
-			return nil, err
-		}
 		doc.Value = []byte(next.Rules())
 		reply, err := b.Propose(ctx, raft.Proposal{Command: doc.AppendTo(nil)})
 		switch {
@@ -248,35 +242,6 @@ func changeUser(ctx context.Context, b UserDocuments, name string, change userCh
 		announceUsers(ctx, b, revokes)
 		return next, nil
 	}
-}
-
-// checkRuleLevel refuses, before an upgrade is finalized, the command rules that older releases cannot parse: their nodes would disable the user.
-func checkRuleLevel(b UserDocuments, u *acl.User) error {
-	for word := range strings.FieldsSeq(u.Rules()) {
-		rule := strings.TrimRight(word, ")")
-		level := ruleLevel(rule)
-		if node, ok := b.(Backend); ok && level > 0 && node.Status().Level < level {
-			return errs.New(errs.InvalidBody, "the rule '%s' needs feature level %d: upgrade all nodes, then run tercet cluster finalize", rule, level)
-		}
-	}
-	return nil
-}
-
-// ruleLevel returns the feature level that a valid ACL rule needs, or 0. It needs one if it has the form +command|first-argument, or
-// names a command that releases at level 3 do not know.
-func ruleLevel(rule string) uint32 {
-	if len(rule) < 2 || rule[0] != '+' && rule[0] != '-' || rule[1] == '@' {
-		return 0
-	}
-	name := rule[1:]
-	parent, _, _ := strings.Cut(name, "|")
-	if row := kv.Lookup([]byte(parent)); row != nil && strings.HasPrefix(row.Since, "9.") {
-		return row.MinLevel()
-	}
-	if _, known := command.AnyID(name); !known || name == "script|show" || strings.HasPrefix(name, "sentinel") {
-		return feature.Level4
-	}
-	return 0
 }
 
 // deleteUser reports whether the user existed. The caller must then call announceUsers.

@@ -139,7 +139,7 @@ func (e *Engine) Metrics() *pebble.Metrics {
 }
 
 // Speculate starts a Speculation, in which a script runs against the applied state while its writes stay private. The writes are then
-// replicated as commands, as feature level 3 requires. The caller must close the Speculation.
+// replicated as commands, as feature level 3 required. Only tests call it, to write such logs for replay. The caller must close it.
 func (e *Engine) Speculate(now proto.Stamp) *Speculation { return e.speculations.Speculate(now) }
 
 // BeginTransaction starts a Transaction, in which the leader runs scripts and large commands privately and replicates the rows that they

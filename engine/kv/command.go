@@ -81,19 +81,8 @@ func Commands() []Command { return table }
 // Lookup returns the command with the given lower-case name, or nil.
 func Lookup(name []byte) *Command { return byName[string(name)] }
 
-// probes stand in for the levels that add no suitable command. They accept no number of arguments.
+// probes are the commands with which releases up to 0.11.0 ask a leader for its level. They accept no number of arguments.
 var probes = []Command{{Name: "level6", Level: feature.Level6}, {Name: "level9", Level: feature.Level9}}
-
-// Probe returns the name of a command that a feature level adds and that cannot run without arguments,
-// or "". The error for it tells whether a leader has that level.
-func Probe(level uint32) string {
-	for _, commands := range [][]Command{probes, {setEach, *byName[HoldScan]}, table} {
-		if i := slices.IndexFunc(commands, func(c Command) bool { return c.MinLevel() == level && !c.Accepts(1) }); i >= 0 {
-			return commands[i].Name
-		}
-	}
-	return ""
-}
 
 var byName = func() map[string]*Command {
 	m := map[string]*Command{SetEach: &setEach}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 
+	"tercet.dev/tercet/compat"
 	"tercet.dev/tercet/engine/kv/keyread"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
@@ -50,6 +51,8 @@ type valkeyBackend struct {
 	keyread.Direct
 	*readers.Table
 }
+
+var _ compat.Host = valkeyBackend{}
 
 func (n *Node) valkeyBackend() valkeyBackend {
 	return valkeyBackend{n.Raft, n.cells, n.large, n.credentials, keyread.Direct{}, &n.readers}

@@ -12,16 +12,12 @@ import (
 // Message is the arguments of PUBLISH, or of SPUBLISH if Shard is set.
 type Message = notify.Message
 
-// PublishAll delivers small messages in order and returns the number of recipients of each. With
-// batched, which needs feature level 5, they share a broadcast.
-func (r *Relay) PublishAll(messages []Message, batched bool) []int {
-	recipients := make([]int, len(messages))
-	if !batched {
-		for i, m := range messages {
-			recipients[i] = r.Publish(m.Shard, m.Channel, m.Payload)
-		}
-		return recipients
+// PublishAll delivers small messages in order and returns the number of recipients of each. They share a broadcast.
+func (r *Relay) PublishAll(messages []Message) []int {
+	if len(messages) == 1 {
+		return []int{r.Publish(messages[0].Shard, messages[0].Channel, messages[0].Payload)}
 	}
+	recipients := make([]int, len(messages))
 	payload := append([]byte(notify.Magic), notify.OpBatch)
 	for i, m := range messages {
 		recipients[i] = r.bus.Deliver(m.Shard, view(m.Channel), view(m.Payload))

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"fmt"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -96,7 +97,7 @@ func (r *Relay) broadcast(ctx context.Context, timeout time.Duration, payload []
 }
 
 // Publish delivers a message and returns the number of its recipients. A message above
-// limits.BroadcastBytesMax travels in parts, which needs feature level 5.
+// limits.BroadcastBytesMax travels in parts.
 func (r *Relay) Publish(shard bool, channel, message []byte) int {
 	here, there := r.bus.Deliver(shard, view(channel), view(message)), 0
 	if size := len(channel) + len(message); size <= limits.BroadcastBytesMax {
@@ -253,4 +254,13 @@ func (r *Relay) Release(message []byte) {
 		r.account.AddUnread(-int64(len(message)))
 		r.account.Release(int64(len(message)))
 	}
+}
+
+// RefuseMessage returns the error reply for a message that is too large, or "".
+func RefuseMessage(channel, message []byte) string {
+	if len(channel) > limits.BroadcastBytesMax || len(message) > limits.LargeValueBytesMax {
+		return fmt.Sprintf("ERR a message may have at most %d MiB, and a channel name %d MiB",
+			limits.LargeValueBytesMax>>20, limits.BroadcastBytesMax>>20)
+	}
+	return ""
 }

@@ -443,7 +443,7 @@ func (s *Speculation) uploadBody(c proto.Command) (body []byte, contentType stri
 	}
 	size := proto.FieldsLen(add.Fields)
 	if size > limits.StreamEntryBytesMax {
-		return nil, "", errs.Of(errs.MessageTooLarge)
+		return nil, "", errs.New(errs.MessageTooLarge, "a stream entry may have at most %d MiB", limits.StreamEntryBytesMax>>20)
 	}
 	b := bytes.NewBuffer(make([]byte, 0, size+size/8))
 	contentType, err = proto.WriteFields(b, add.Fields)

@@ -55,8 +55,7 @@ const (
 // ErrTooLarge is returned for a request above ArgumentBytesMax.
 var ErrTooLarge = errors.New("the arguments of a command that runs on all nodes may have 3 MiB in total")
 
-// magic is the prefix of a request between nodes. It is chosen so that older releases ignore the request: they know no broadcast kind 0x80,
-// and those that treat every broadcast as a pub/sub message read a channel length that exceeds the payload.
+// magic is the prefix of a request between nodes. No pub/sub broadcast begins with it.
 const magic = "\x80\xff\xff\xff\xff\x0f"
 
 // Group sends requests to the Valkey front ends of all nodes, including this one.

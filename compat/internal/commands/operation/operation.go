@@ -31,8 +31,6 @@ type Op struct {
 	// Paged is set for an XREADGROUP or XCLAIM that may take several commands, and for an XTRIM or
 	// XADD whose trim may fill an apply step. Unless Polls or Runs is set, all later commands wait for it.
 	Paged bool
-	// Keeps is set for KEYS below feature level 3, and selects the keys: see oldkeys.ScanAll.
-	Keeps func(key string) bool
 	// Size is an estimate of the encoded command's size in bytes.
 	Size int
 }

@@ -37,10 +37,8 @@ func (parser *Parser) parseSettings(a [][]byte, table settings.Table, holder any
 		if want != "" {
 			return nil, "ERR the value of '" + s.Valkey + "' must be " + want
 		}
-		if s.Level > 0 {
-			if failure = parser.Cluster.NeedLevel(s.Valkey, s.Level); failure != "" {
-				return nil, failure
-			}
+		if failure = parser.Cluster.NeedLevel(s.Valkey, s.Level); failure != "" {
+			return nil, failure
 		}
 		if s.Set(holder, v); !slices.Contains(named, s) {
 			named = append(named, s)

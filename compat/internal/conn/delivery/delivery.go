@@ -41,7 +41,7 @@ type Client struct {
 	Polls streamcmd.Polls
 }
 
-// AllowRest lets a command deliver in one step as much as this node can reply with. It needs feature level 7.
+// AllowRest lets a command deliver in one step as much as this node can reply with.
 func AllowRest(cmd proto.Command) {
 	bytes := min(limits.TransactionBytesMax-memory.LargeBytes, budget.DeliveryBytesMax())
 	switch mib := uint32(max(bytes>>20, 1)); cmd := cmd.(type) {

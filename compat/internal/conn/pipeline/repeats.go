@@ -38,12 +38,9 @@ func (r *Repeats) Answered(n uint64) bool {
 func (r *Repeats) Repeated(n uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.Overwritten(n) || r.answered > n {
+	if r.written.Load() >= n || r.answered > n {
 		return false
 	}
 	r.outdated = r.last.Load()
 	return true
 }
-
-// Overwritten reports whether a write follows read n.
-func (r *Repeats) Overwritten(n uint64) bool { return r.written.Load() >= n }

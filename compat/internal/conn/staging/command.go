@@ -5,8 +5,6 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/compat/internal/commands/operation"
-	"tercet.dev/tercet/engine/feature"
-	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -22,8 +20,8 @@ const InlineBytesMax = limits.EntryBytesMax - 4<<10
 // Command uploads an oversized encoded command in parts, and returns the small command that makes the engine apply the upload. After an
 // error the command has had no effect.
 func (s *Stager) Command(cmd []byte) ([]byte, *Uploads, error) {
-	if err := s.checkBulk(cmd); err != nil {
-		return nil, nil, err
+	if len(cmd) > limits.TransactionBytesMax {
+		return nil, nil, errs.New(errs.MessageTooLarge, "the write is larger than %d MiB: split it", limits.TransactionBytesMax>>20)
 	}
 	var uploaded proto.Uploaded
 	st, err := s.stageWith(1, func(p *partWriter, _ int) error {
@@ -47,27 +45,9 @@ func (s *Stager) Propose(ctx context.Context, cmd []byte) (reply raft.Reply, err
 	return s.backend.Propose(ctx, raft.Proposal{Command: cmd})
 }
 
-// checkBulk checks the size of a command that does not fit a log entry.
-func (s *Stager) checkBulk(cmd []byte) error {
-	limit := limits.TransactionBytesMax
-	switch ok, err := s.cluster.HasLevel(feature.Level4); {
-	case err != nil:
-		return err
-	case ok:
-	case proto.Kind(cmd[0]) == proto.CmdCall || proto.Kind(cmd[0]) == proto.CmdExec:
-		limit = limits.BulkWriteBytesMax
-	default:
-		limit = limits.EntryBytesMax
-	}
-	if len(cmd) > limit || limit == limits.EntryBytesMax {
-		return errs.New(errs.MessageTooLarge, "the write is larger than %d MiB: split it", limit>>20)
-	}
-	return nil
-}
-
 // Uploadable reports whether a command of this kind is uploaded in parts when it is too large for one log entry.
 func Uploadable(cmd proto.Command) bool {
-	return cmd.Kind() == proto.CmdCall || cmd.Kind() == proto.CmdKeyDelete
+	return cmd.Kind() == proto.CmdCall
 }
 
 // ExecRoom is the most bytes that a transaction's commands may take in one log entry. Entries that are uploaded separately do not count.
@@ -104,13 +84,7 @@ func (s *Stager) execEntries(ops []operation.Op) (*Uploads, error) {
 		}
 	}
 	if size > ExecRoom && (len(adds) == 0 || size-added > ExecRoom/2) {
-		level := uint32(kv.FirstLevel)
-		if len(adds) > 0 {
-			level = feature.Level4
-		}
-		if bulk, err := s.cluster.HasLevel(level); bulk || err != nil {
-			return nil, err
-		}
+		return nil, nil
 	}
 	slices.SortStableFunc(adds, func(a, b int) int { return ops[b].Size - ops[a].Size })
 	var large []*proto.StreamAdd
@@ -121,15 +95,7 @@ func (s *Stager) execEntries(ops []operation.Op) (*Uploads, error) {
 		size -= ops[i].Size
 		large = append(large, ops[i].Command.(*proto.StreamAdd))
 	}
-	if size > ExecRoom || len(large) > stagedMax {
-		if bulk, err := s.cluster.HasLevel(feature.Level5); bulk || err != nil {
-			return nil, err
-		}
-	}
-	if size > ExecRoom {
-		return nil, errs.New(errs.MessageTooLarge, "it has more than %d bytes, not counting its large entries", ExecRoom)
-	}
-	if len(large) == 0 {
+	if size > ExecRoom || len(large) > stagedMax || len(large) == 0 {
 		return nil, nil
 	}
 	return s.Entries(large...)

@@ -10,7 +10,6 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"golang.org/x/sync/semaphore"
 
-	"tercet.dev/tercet/compat/internal/cluster/clusterstate"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -37,7 +36,6 @@ type Backend interface {
 // Stager makes the uploads of a server's clients. It is safe for concurrent use.
 type Stager struct {
 	backend Backend
-	cluster *clusterstate.Cache
 	timeout time.Duration
 	log     hclog.Logger
 	// staged limits the number of uploads in progress.
@@ -45,8 +43,8 @@ type Stager struct {
 }
 
 // New returns a stager that allows timeout for each step of an upload.
-func New(backend Backend, cluster *clusterstate.Cache, timeout time.Duration, log hclog.Logger) *Stager {
-	return &Stager{backend, cluster, timeout, log, semaphore.NewWeighted(stagedMax)}
+func New(backend Backend, timeout time.Duration, log hclog.Logger) *Stager {
+	return &Stager{backend, timeout, log, semaphore.NewWeighted(stagedMax)}
 }
 
 // Idle reports whether all Uploads have ended.

@@ -155,13 +155,9 @@ func (c call) toReply(value lua.LValue, depth int) kv.Value {
 	return kv.Null
 }
 
-func (c call) bulkOnly() bool { return c.req.BulkOnly != nil && c.req.BulkOnly() }
-
 // verbatim returns a verbatim string. The format is cut or padded to three bytes.
 func (c call) verbatim(format string, s lua.LString) kv.Value {
-	if c.countReply(s); c.bulkOnly() {
-		return kv.Bulk(asBytes(string(s)))
-	}
+	c.countReply(s)
 	head := []byte("   :")
 	copy(head[:3], format)
 	b := c.buffer()
@@ -188,9 +184,6 @@ func (c call) toTypedReply(t *lua.LTable, depth int) (kv.Value, bool) {
 		return kv.Double(float64(f)), true
 	}
 	if s, ok := t.RawGetString("big_number").(lua.LString); ok {
-		if c.bulkOnly() {
-			return line(kv.TypeBulk, s)
-		}
 		return line(kv.TypeBigNumber, s)
 	}
 	if v, ok := t.RawGetString("verbatim_string").(*lua.LTable); ok {

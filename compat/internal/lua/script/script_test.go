@@ -159,15 +159,6 @@ func TestOwnResults(t *testing.T) {
 	}
 }
 
-func TestBulkOnly(t *testing.T) {
-	req := request()
-	req.BulkOnly = func() bool { return true }
-	got, err := runOn(NewVM(), `return {{big_number='12'},{verbatim_string={format='txt',string='a'}}}`, req)
-	if got != `*["12" "a"]` {
-		t.Error(got, err)
-	}
-}
-
 func TestShebang(t *testing.T) {
 	s, err := Compile([]byte("#!lua flags=no-writes,allow-oom\nreturn 1"))
 	if err != nil || !s.Shebang || s.Flags != NoWrites|AllowOOM {

@@ -30,8 +30,6 @@ type Request struct {
 	Call func(args [][]byte) (kv.Value, error)
 	// Allowed implements redis.acl_check_cmd. An error is raised in the script. If Allowed is nil, every command is allowed.
 	Allowed func(args [][]byte) (bool, error)
-	// BulkOnly, if set, reports whether big numbers and verbatim strings are returned as bulk strings.
-	BulkOnly func() bool
 	// Log receives the messages of redis.log, with a level from 0 (debug) to 3 (warning). It may be nil.
 	Log func(level int, message string)
 }

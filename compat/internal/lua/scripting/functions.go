@@ -2,14 +2,12 @@ package scripting
 
 import (
 	"cmp"
-	"strings"
 	"sync"
 
 	"tercet.dev/tercet/compat/internal/commands/argv"
 	"tercet.dev/tercet/compat/internal/commands/command"
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/internal/lua/script"
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/internal/input/glob"
 )
@@ -34,18 +32,6 @@ func IsFunctionStep(spec *command.Spec) bool {
 		return true
 	}
 	return false
-}
-
-// NeedLevel returns the error for a scripting command that the cluster's feature level lacks, or "".
-func (r *Runner) NeedLevel(spec *command.Spec, args [][]byte) string {
-	if !IsFunctionStep(spec) {
-		return r.Cluster.NeedLevel(spec.Name, kv.FirstLevel)
-	}
-	text := r.Cluster.NeedLevel(spec.Name, feature.Level6)
-	if reason, ok := strings.CutPrefix(text, "ERR "); ok { // clients fall back to EVAL on an unknown command
-		return render.UnknownCommand(args) + "(" + reason + ")"
-	}
-	return text
 }
 
 func (f *functionRunner) run(spec *command.Spec, args [][]byte, tracked bool) (reply kv.Value, err error) {

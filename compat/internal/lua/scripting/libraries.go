@@ -11,7 +11,7 @@ import (
 	"tercet.dev/tercet/internal/codec"
 )
 
-// The rows that store function libraries, from feature level 6:
+// The rows that store function libraries:
 //
 //	c library                    source
 //	l library                    library | n | (function | flags u8 | described u8 | description) × n

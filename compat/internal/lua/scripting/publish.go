@@ -30,7 +30,7 @@ const roundTripWork = 2000
 // publish implements PUBLISH. It only records the message, which is delivered after the commit. The nodes are asked for
 // their subscribers only if a script uses the reply.
 func (r *Runner) publish(spec *command.Spec, args [][]byte) (kv.Value, error) {
-	if text := r.Cluster.RefuseMessage(args[1], args[2]); text != "" {
+	if text := pubsub.RefuseMessage(args[1], args[2]); text != "" {
 		return kv.Error(text), nil
 	}
 	m := pubsub.Message{Shard: spec.Name == "spublish", Channel: args[1], Payload: args[2], Receipt: r.published.receipt}

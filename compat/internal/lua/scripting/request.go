@@ -38,10 +38,10 @@ type scriptRequest struct {
 // Unit is the unit of atomic execution: one script, or a transaction that contains one.
 type Unit struct {
 	Transaction, V3 bool
-	// Tracked asks for NoteUntracked. It needs feature level 5.
+	// Tracked asks for NoteUntracked.
 	Tracked bool
 	// Logged sends the unit's messages through the log, and Receipts has one for each step that is a
-	// PUBLISH. afterPublish is set if a plain PUBLISH lies between the previous unit and this one. They need notify.Level.
+	// PUBLISH. afterPublish is set if a plain PUBLISH lies between the previous unit and this one.
 	Logged, afterPublish bool
 	Receipts             []uint64
 	Watches              []proto.Watch

@@ -22,7 +22,6 @@ import (
 	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/budget"
@@ -93,7 +92,6 @@ func NewRunner(config Config) *Runner {
 	log := func(level int, message string) { r.Log(level, message) }
 	r.keyless, r.functions.r = keyless.NewRunner(log), r
 	r.request = script.Request{Immutable: true, Transient: true, Call: r.callImmutably, Allowed: r.allowed, Log: log}
-	r.request.BulkOnly = func() bool { return !r.Cluster.Reached(feature.Level5) } // older nodes cannot decode them
 	r.streams = streamcmd.Parser{Cluster: r.Cluster, Query: func(q *proto.Query) (proto.Answer, error) { return r.spec.Query(q) }}
 	return r
 }
@@ -139,21 +137,15 @@ func (r *Runner) kill() bool {
 	return true
 }
 
-// errScriptTooLarge reports a script that writes too much for feature level 3, where its writes must fit in one command.
-var errScriptTooLarge = fmt.Errorf("ERR script exceeded its limit of %d KiB of writes, key names and reply: upgrade all nodes, then run tercet cluster finalize",
-	limits.ScriptEffectsBytesMax>>10)
-
 var errReplyTooLarge = fmt.Errorf("ERR script exceeded its limit of %d MiB of reply and published messages", limits.TransactionBytesMax>>20)
 
 var errNoMemory = errors.New("OOM the script's reply and published messages need more memory than a node has left")
 
 // checkReply returns an error if a script response of size bytes would exceed the reply size limit.
 func (r *Runner) checkReply(size int) error {
-	switch room := r.spec.ReplyRoom(); {
-	case size <= room:
+	switch {
+	case size <= r.spec.ReplyRoom():
 		return nil
-	case room <= limits.ScriptEffectsBytesMax:
-		return errScriptTooLarge
 	case size <= limits.TransactionBytesMax:
 		return errNoMemory
 	}
@@ -206,7 +198,7 @@ func (r *Runner) runUnits(spec *engine.Speculation, request, response []byte) []
 			spec.Rollback()
 			// Report the failure, unless it comes from the script's place in the request, as with a size limit that is partly used up. In that case omit
 			// the result: the connection then resends the script as the first of a new request.
-			if first || !errors.Is(err, errScriptTooLarge) && !errors.Is(err, errReplyTooLarge) && !errors.Is(err, errBarred) {
+			if first || !errors.Is(err, errReplyTooLarge) && !errors.Is(err, errBarred) {
 				o := abortedUnit(err.Error())
 				response = o.appendTo(response)
 			}
@@ -341,8 +333,6 @@ func abortError(err error) error {
 		return errors.New(render.ErrorText(err))
 	case errs.CodeOf(err) == errs.Conflict:
 		return render.ErrWatchTooOld
-	case errs.CodeOf(err) == errs.MessageTooLarge && errs.From(err).Message == "":
-		return errScriptTooLarge
 	case errs.CodeOf(err) == errs.MessageTooLarge:
 		return errors.New("ERR " + errs.From(err).Message)
 	}

@@ -28,15 +28,6 @@ func init() {
 
 func ofStreams(spec *command.Spec) bool { return spec.Group == "stream" || spec.Group == "tercet" }
 
-// NeedsGroupGuard reports whether scripts can call a command only from feature level 4 on.
-func NeedsGroupGuard(spec *command.Spec) bool {
-	switch spec.Name {
-	case "xadd", "xtrim", "xdel", "xdelex", "xlen", "xrange", "xrevrange", "xread":
-		return false
-	}
-	return ofStreams(spec)
-}
-
 // streamCommand runs a stream command for a script. It never blocks.
 func (r *Runner) streamCommand(cmd streamcmd.Command, spec *command.Spec, args [][]byte) (kv.Value, error) {
 	r.w.B = r.w.B[:0]
