@@ -101,7 +101,7 @@ linters:
           deny:
             - {pkg: tercet.dev/tercet/raft$, desc: a Raft group does not know the process around it}
         consensus:
-          files: ["!**/raft/**", "!**/bench/baseline/**"]
+          files: ["!**/raft/**"]
           deny:
             - {pkg: github.com/hashicorp/raft, desc: only the raft package may}
         input:

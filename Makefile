@@ -50,7 +50,7 @@ GOTEST    = $(GO) test -toolexec '$(TOOLEXEC)' -vet=off $(if $(QUICK),-short -sk
 USE_BUILD = $(if $(TERCET_TEST_RACE)$(TERCET_TEST_BINARY),,TERCET_TEST_BINARY='$(CURDIR)/bin/tercet')
 
 .PHONY: help run build dist test test-rest test-processes test-integration test-containers test-all swarm planted unit unit-engine unit-models unit-others e2e race race-core race-compat race-raft race-others lint apidiff vulncheck fuzz \
-	bench bench-build bench-baseline bench-report bench-peers bench-core bench-queue bench-valkey bench-gateway bench-lists bench-soak bench-smoke \
+	bench bench-build bench-report bench-peers bench-core bench-queue bench-valkey bench-gateway bench-lists bench-soak bench-smoke \
 	bench-compare deps clean
 
 help: ## list the targets
@@ -163,14 +163,10 @@ fuzz: ## every fuzz target for 10 s each (FUZZTIME=10m for longer)
 bench: build ## throughput, latency and durability of three local nodes, in about a minute
 	@bin/tercet bench summary $(BENCHFLAGS)
 
-bench-build: build ## build what the other bench targets run: the baseline, NATS, and the runner of the peers
-	cd bench/baseline && $(GO) build -trimpath -o ../../bin/tercet-baseline .
+bench-build: build ## build what the other bench targets run: NATS and the runner of the peers
 	cd bench/peers && $(GO) build -trimpath -o ../../bin/tercet-peers .
 	cd bench/peers && $(GO) build -trimpath -o ../../bin/tercet-gojobs ./gojobs
 	cd bench/peers && $(GO) build -trimpath -o ../../bin/nats-server github.com/nats-io/nats-server/v2
-
-bench-baseline: bench-build ## publishers inside the leader, beside the same engine on hashicorp/raft-wal and the stock transport, in turn
-	bin/tercet bench publish --via leader --publishers 256 --size 1024 --baseline --baseline-binary bin/tercet-baseline
 
 bench-report: bench-build ## Tercet beside its peers, into bench/report (allow 75 minutes; FULL=1 for a longer run, BENCHFLAGS for more)
 	.ci/deps report

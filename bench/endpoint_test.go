@@ -22,6 +22,10 @@ type fakeNode struct {
 	settled  int
 }
 
+func (n *fakeNode) Submit(p raft.Proposal, done func(raft.Reply, error)) {
+	go func() { done(n.Propose(context.Background(), p)) }()
+}
+
 func (n *fakeNode) Propose(_ context.Context, p raft.Proposal) (raft.Reply, error) {
 	command, err := proto.DecodeCommand(p.Command)
 	if err != nil {

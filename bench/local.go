@@ -15,14 +15,10 @@ import (
 // Node is the interface that in-process workloads use. *raft.Node implements it.
 type Node interface {
 	Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
+	Submit(p raft.Proposal, done func(raft.Reply, error))
 }
 
 var _ Node = (*raft.Node)(nil)
-
-// submitter is a Node that also accepts proposals asynchronously.
-type submitter interface {
-	Submit(p raft.Proposal, done func(raft.Reply, error))
-}
 
 // NodeDriver drives a node from inside its process, which measures replication without a protocol. Commands are encoded in advance, so the
 // driver itself adds almost no cost.
@@ -90,7 +86,7 @@ func (p *nodePublisher) Publish(ctx context.Context, due time.Time) (Ack, error)
 }
 
 // Send implements Pipeline.
-func (p *nodePublisher) Send(ctx context.Context, due time.Time, done func(Ack, error)) error {
+func (p *nodePublisher) Send(_ context.Context, due time.Time, done func(Ack, error)) error {
 	req, proposal := p.proposal(due)
 	ack := p.ack(req, 0)
 	ended := func(reply raft.Reply, err error) {
@@ -101,11 +97,7 @@ func (p *nodePublisher) Send(ctx context.Context, due time.Time, done func(Ack, 
 		ack.Zones = reply.Zones
 		done(ack, nil)
 	}
-	if node, ok := p.d.Node.(submitter); ok {
-		node.Submit(proposal, ended)
-		return nil
-	}
-	go func() { ended(p.d.Node.Propose(ctx, proposal)) }()
+	p.d.Node.Submit(proposal, ended)
 	return nil
 }
 

@@ -27,6 +27,10 @@ type keyNode struct {
 	bodies [][]byte
 }
 
+func (n *keyNode) Submit(p raft.Proposal, done func(raft.Reply, error)) {
+	go func() { done(n.Propose(context.Background(), p)) }()
+}
+
 func (n *keyNode) Propose(_ context.Context, p raft.Proposal) (raft.Reply, error) {
 	c, err := proto.DecodeCommand(p.Command)
 	if err != nil {

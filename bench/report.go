@@ -269,37 +269,3 @@ func failuresText(failed map[string]int64) string {
 	}
 	return strings.Join(parts, ", ")
 }
-
-// Pair compares two consecutive measurements of the same workload.
-type Pair struct {
-	// Of holds the names of the two systems that are compared.
-	Of [2]string `json:"of"`
-	// Throughput, P50, P99 and CPU (of all servers, per message) are the first measurement's figures divided by the second's.
-	Throughput float64 `json:"throughput"`
-	P50        float64 `json:"p50"`
-	P99        float64 `json:"p99"`
-	CPU        float64 `json:"cpu"`
-}
-
-// Compare divides a's figures by b's.
-func Compare(a, b *Report) Pair {
-	over := func(x, y float64) float64 {
-		if y == 0 {
-			return 0
-		}
-		return x / y
-	}
-	return Pair{
-		Of:         [2]string{a.Variant, b.Variant},
-		Throughput: over(a.MessagesPerSecond, b.MessagesPerSecond),
-		P50:        over(float64(a.Latency.P50), float64(b.Latency.P50)),
-		P99:        over(float64(a.Latency.P99), float64(b.Latency.P99)),
-		CPU:        over(a.ServerMicrosPerMessage, b.ServerMicrosPerMessage),
-	}
-}
-
-// String writes the pair as one line.
-func (p Pair) String() string {
-	return fmt.Sprintf("%s / %s: throughput %.2f, p50 %.2f, p99 %.2f, CPU per message %.2f", p.Of[0], p.Of[1],
-		p.Throughput, p.P50, p.P99, p.CPU)
-}

@@ -151,17 +151,6 @@ func TestReport(t *testing.T) {
 	}
 }
 
-func TestCompare(t *testing.T) {
-	a, b := sample(), sample()
-	a.finish()
-	b.Result.Messages /= 2
-	b.finish()
-	b.Variant = "other"
-	if got := Compare(a, b).String(); got != "tercet / other: throughput 2.00, p50 1.00, p99 1.00, CPU per message 0.50" {
-		t.Error(got)
-	}
-}
-
 func TestSpaceNeeded(t *testing.T) {
 	w := workload()
 	closed := spaceNeeded(w, 3)

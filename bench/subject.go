@@ -22,7 +22,7 @@ import (
 
 // Subject is the cluster that is measured.
 type Subject struct {
-	// Variant is the cluster's name in reports: "tercet" or that of a baseline.
+	// Variant is the cluster's name in reports: "tercet", or the name that another server gives itself.
 	Variant string
 	Nodes   []SubjectNode
 	// Pids returns the process IDs by node ID. It is nil for a cluster that the benchmark did not start, which rules out CPU

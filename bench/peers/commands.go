@@ -27,9 +27,6 @@ func tercetBench(ctx context.Context, o options, command string, more ...string)
 	if o.dir != "" {
 		args = append(args, "--dir", o.dir)
 	}
-	if strings.HasSuffix(command, "--baseline") {
-		args = append(args, "--baseline-binary", binary+"-baseline")
-	}
 	cmd := exec.CommandContext(ctx, binary, args...)
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) } // interrupt instead of kill, so that tercet bench stops its servers
 	cmd.WaitDelay = 10 * time.Second
@@ -144,7 +141,7 @@ func coreCommands(o options) []string {
 	inside, messages := o.publish()+"--via leader ", o.sized(100_000, 4_000_000, 10_000_000)
 	return []string{
 		inside + "--publishers 1", inside + "--publishers 1 --emulate-sync 1ms", inside + "--publishers 1 --emulate-sync 5ms",
-		inside + "--baseline", inside + "--consumers 16", o.publish() + "--publishers 256", o.publish() + "--publishers 16 --batch 100",
+		inside + "--publishers 256", inside + "--consumers 16", o.publish() + "--publishers 256", o.publish() + "--publishers 16 --batch 100",
 		"publish --rate 3000 --kill leader", "publish --rate 3000 --kill term-leader",
 		"publish --rate 3000 --kill follower", "publish --rate 3000 --kill pause-leader",
 		fmt.Sprint("backlog --messages ", messages), fmt.Sprint("drained --messages ", messages),

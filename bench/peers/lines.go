@@ -64,7 +64,6 @@ var reportSets = []string{setReport, setLists, setWorkers, setPush, setTLS, setV
 // The names of the systems. A suffix that starts with + names a variant of the same program.
 const (
 	sysTercet   = "tercet"
-	sysRaftWAL  = "raft-wal"
 	sysAlways   = "jetstream-always"
 	sysDefault  = "jetstream-default"
 	sysValkey   = "valkey"
@@ -290,7 +289,6 @@ func (t *lineTable) extra() {
 		func(_ *line, w *bench.Workload) { w.Window = 64 })
 	t.add("push", "16 publishers, 16 consumers: push and pull", append(inside(sysTercet), contender{sysTercet, wayPush}, contender{sysTercet, wayHTTP}),
 		func(_ *line, w *bench.Workload) { consume(w, 16, 1); w.Timed, w.Sequential = true, false })
-	t.add("baseline", "256 publishers in the leader, and on hashicorp/raft-wal", inside(sysTercet, sysRaftWAL), clients(256))
 	t.add("durability-1", "1 publisher in the leader, by durability", inside(sysTercet, sysAll, sysMajority), clients(1))
 	t.add("durability-256", "256 publishers in the leader, by durability", inside(sysTercet, sysAll, sysMajority), clients(256))
 	t.add("slow-disk", "1 publisher in the leader, slower fsyncs", inside(sysTercet, sysSlow1, sysSlow5), clients(1))

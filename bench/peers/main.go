@@ -75,7 +75,7 @@ func run(ctx context.Context, args []string) error {
 	}
 	var o options
 	f := flag.NewFlagSet(args[0], flag.ContinueOnError)
-	f.StringVar(&o.bin, "bin", "bin", "directory of the programs: tercet, tercet-baseline, nats-server")
+	f.StringVar(&o.bin, "bin", "bin", "directory of the programs: tercet, nats-server")
 	f.StringVar(&o.dir, "dir", "", "directory for the servers' data, on the disk to measure (default: the temporary directory)")
 	f.StringVar(&o.out, "out", "", "directory of the report (default: bench/report); the other commands print, and with -out also write COMMAND.md")
 	f.StringVar(&o.lines, "lines", "", "names of the lines, with commas (default: those of the command)")
@@ -142,14 +142,14 @@ func run(ctx context.Context, args []string) error {
 
 // allSystems returns all systems, using the programs in bin. The first is Tercet with its default settings.
 func allSystems(bin string) []system {
-	own, raftWAL, nats := filepath.Join(bin, "tercet"), filepath.Join(bin, "tercet-baseline"), filepath.Join(bin, "nats-server")
+	own, nats := filepath.Join(bin, "tercet"), filepath.Join(bin, "nats-server")
 	const all = "fsynced on all three nodes"
 	variant := func(name, says string, args ...string) tercet {
-		return tercet{as: name, binary: own, valkey: true, says: says, extra: args}
+		return tercet{as: name, binary: own, says: says, extra: args}
 	}
 	at := func(suffix string, rtt time.Duration) []system {
 		return []system{
-			tercet{as: sysTercet + suffix, binary: own, valkey: true, rtt: rtt, says: all},
+			tercet{as: sysTercet + suffix, binary: own, rtt: rtt, says: all},
 			redis{as: sysValkey + suffix, rtt: rtt},
 			jetStream{as: sysAlways + suffix, binary: nats, sync: "always", rtt: rtt, says: "fsynced on two of three: JetStream R3, `sync_interval: always`"},
 			rabbitMQ{as: sysRabbit + suffix, rtt: rtt},
@@ -160,17 +160,16 @@ func allSystems(bin string) []system {
 	return append(slices.Concat(plain, at(zoned, zoneRTT)),
 		volumeSystem{plain[0], "n"}, volumeSystem{plain[1], "redis"}, volumeSystem{plain[2], "nats"}, volumeSystem{plain[3], "rabbit"},
 		volumeSystem{postgres{}, sysPostgres},
-		tercet{as: sysTercet + secured, binary: own, valkey: true, secure: true, says: all},
+		tercet{as: sysTercet + secured, binary: own, secure: true, says: all},
 		redis{as: sysValkey + secured, secure: true},
 		kvrocks{},
 		postgres{},
-		tercet{as: sysFar, binary: own, valkey: true, rtt: pathStep, says: all + ", each round trip 5 ms longer"},
+		tercet{as: sysFar, binary: own, rtt: pathStep, says: all + ", each round trip 5 ms longer"},
 		variant(sysSlow1, all+", each fsync 1 ms longer", "--emulate-sync", "1ms"),
 		variant(sysSlow5, all+", each fsync 5 ms longer", "--emulate-sync", pathStep.String()),
 		variant(sysSmall, all+", with `--memory 256MiB`", "--memory", "256MiB"),
 		variant(sysAll, all+", or refused", "--durability", "all"),
 		variant(sysMajority, "fsynced on two of three; a benchmark-only mode", "--bench-majority"),
-		tercet{as: sysRaftWAL, binary: raftWAL, says: all + ": Tercet's engine on hashicorp/raft-wal and the stock transport"},
 		jetStream{as: sysDefault, binary: nats, says: "in memory on two of three: JetStream R3 with the default `sync_interval`"},
 	)
 }

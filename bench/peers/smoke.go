@@ -14,7 +14,7 @@ import (
 )
 
 // smokeExtras names the workloads that a smoke run executes of the optional ones and of those on volumes.
-var smokeExtras = []string{"fanout-3", "window", "push", "baseline", "durability-1", "volume-roundtrip"}
+var smokeExtras = []string{"fanout-3", "window", "push", "durability-1", "volume-roundtrip"}
 
 // smoke runs the `peers smoke` command, a short run that checks that the benchmarks work.
 func smoke(ctx context.Context, o options) error {

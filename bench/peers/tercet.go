@@ -12,13 +12,11 @@ import (
 	"tercet.dev/tercet/internal/sys/launch"
 )
 
-// tercet describes how to start a cluster of Tercet, or of the reference server in bench/baseline, which takes the same flags.
+// tercet describes how to start a cluster of Tercet.
 type tercet struct {
 	// as is the system's name in reports, and binary the program's path.
 	as, binary string
 	says       string
-	// valkey enables the servers' Valkey port.
-	valkey bool
 	// extra are further arguments of each server.
 	extra []string
 	// rtt is added to each round trip between nodes.
@@ -76,10 +74,8 @@ func (t tercet) start(ctx context.Context, h *host, dir string) (_ cluster, err 
 		n.Peer, n.HTTP = loopback(own[0]), loopback(own[1])
 		args := append(n.Arguments(), "--bench-listen", loopback(own[2]), "--peers", strings.Join(peers, ","))
 		args = append(args, c.access.tercetArguments()...)
-		if t.valkey {
-			args = append(args, "--valkey", loopback(own[3]), "--push-allow", "127.0.0.0/8")
-			c.valkey = append(c.valkey, loopback(own[3]))
-		}
+		args = append(args, "--valkey", loopback(own[3]), "--push-allow", "127.0.0.0/8")
+		c.valkey = append(c.valkey, loopback(own[3]))
 		c.launchers = append(c.launchers, func() (*process, error) { return h.start(dir, n.ID, nil, binary, append(args, t.extra...)...) })
 		c.http, c.endpoints = append(c.http, loopback(own[1])), append(c.endpoints, loopback(own[2]))
 	}
@@ -206,12 +202,8 @@ func (c *tercetCluster) run(ctx context.Context, w bench.Workload, way string, h
 	return nil, fmt.Errorf("unknown client type %q for %s", way, c.t.as)
 }
 
-// clean deletes the workload's topics. The reference server in bench/baseline cannot delete topics, so its messages stay until their
-// 60 s retention ends.
+// clean deletes the workload's topics.
 func (c *tercetCluster) clean(ctx context.Context, w bench.Workload) error {
-	if c.t.as == sysRaftWAL {
-		return nil
-	}
 	i, err := c.leader(ctx)
 	if err != nil {
 		return err

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/json"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -16,12 +15,10 @@ func TestBenchUsage(t *testing.T) {
 	for want, line := range map[string]string{
 		"--via":                         "bench publish --via carrier-pigeon",
 		"--format":                      "bench publish --format xml",
-		"--pairs":                       "bench publish --pairs 0",
 		"--durability":                  "bench publish --durability most",
 		"leave out --server":            "bench publish --server http://127.0.0.1:1 --kill leader",
 		"leave out --via leader":        "bench publish --via leader --kill leader",
 		"leave out --via resp":          "bench publish --via resp --kill leader",
-		"add --via leader":              "bench publish --baseline",
 		"want http://HOST:PORT":         "bench publish --server ftp://127.0.0.1:7301",
 		"--faults needs a cluster":      "bench durability --server redis://127.0.0.1:1 --faults kill",
 		"--dir needs a cluster":         "bench summary --server http://127.0.0.1:1 --dir .",
@@ -119,16 +116,5 @@ func TestBenchDisk(t *testing.T) {
 	}
 	if left, _ := os.ReadDir(dir); len(left) != 0 {
 		t.Errorf("it left %v", left)
-	}
-}
-
-func TestFindBaseline(t *testing.T) {
-	t.Chdir(t.TempDir())
-	if _, _, err := findBaseline(t.Context(), ""); err == nil || cli.ExitCode(err) != cli.ExitUsage {
-		t.Errorf("outside the source tree: %v", err)
-	}
-	given := filepath.Join(t.TempDir(), "baseline")
-	if binary, _, err := findBaseline(t.Context(), given); err != nil || binary != given {
-		t.Errorf("got %s, %v", binary, err)
 	}
 }

@@ -67,20 +67,7 @@ func (o *benchCluster) makeDirectory(ctx context.Context, a *app) (string, error
 	return dir, nil
 }
 
-// start starts three servers of the binary and waits until all zones are in sync.
-func (o *benchCluster) start(ctx context.Context, a *app, variant, binary string, restart bool) (*bench.Subject, func(), error) {
-	dir, err := o.makeDirectory(ctx, a)
-	if err != nil {
-		return nil, nil, err
-	}
-	s, stop, err := o.startIn(ctx, dir, variant, binary, restart, func(int) {})
-	if err != nil {
-		return nil, nil, errors.Join(err, os.RemoveAll(dir))
-	}
-	return s, func() { stop(); o.discard(a, dir) }, nil
-}
-
-// startOwn checks the flags, and starts three servers of this binary.
+// startOwn checks the flags, starts three servers of this binary and waits until all zones are in sync.
 func (o *benchCluster) startOwn(ctx context.Context, a *app, restart bool) (*bench.Subject, func(), error) {
 	if err := o.check(); err != nil {
 		return nil, nil, err
@@ -89,7 +76,15 @@ func (o *benchCluster) startOwn(ctx context.Context, a *app, restart bool) (*ben
 	if err != nil {
 		return nil, nil, err
 	}
-	return o.start(ctx, a, "tercet", binary, restart)
+	dir, err := o.makeDirectory(ctx, a)
+	if err != nil {
+		return nil, nil, err
+	}
+	s, stop, err := o.startIn(ctx, dir, binary, restart, func(int) {})
+	if err != nil {
+		return nil, nil, errors.Join(err, os.RemoveAll(dir))
+	}
+	return s, func() { stop(); o.discard(a, dir) }, nil
 }
 
 // withCluster checks the flags, starts three servers of this binary and calls run, with a context that a signal cancels.
@@ -114,8 +109,8 @@ func (o *benchCluster) discard(a *app, dir string) {
 }
 
 // startIn starts them in a directory, which stays. before is called before each start of a server.
-func (o *benchCluster) startIn(ctx context.Context, dir, variant, binary string, restart bool, before func(i int)) (*bench.Subject, func(), error) {
-	s := &bench.Subject{Variant: variant, Dir: dir, Delay: o.delay, Storage: o.storage}
+func (o *benchCluster) startIn(ctx context.Context, dir, binary string, restart bool, before func(i int)) (*bench.Subject, func(), error) {
+	s := &bench.Subject{Variant: "tercet", Dir: dir, Delay: o.delay, Storage: o.storage}
 	var secure []string
 	if o.tls {
 		certificate, err := selfsigned.New(dir)
@@ -135,9 +130,7 @@ func (o *benchCluster) startIn(ctx context.Context, dir, variant, binary string,
 	for i := range endpoints {
 		var failed error
 		endpoints[i], err = freeport.Address()
-		if variant == "tercet" {
-			valkey[i], failed = freeport.Address()
-		}
+		valkey[i], failed = freeport.Address()
 		if err := errors.Join(err, failed); err != nil {
 			return nil, nil, err
 		}
@@ -146,12 +139,9 @@ func (o *benchCluster) startIn(ctx context.Context, dir, variant, binary string,
 		Binary: binary, Data: dir, Restart: restart, TLS: s.TLS, NodeEnv: nodeEnv,
 		Args: func(i int) []string {
 			before(i)
-			args := []string{"--bench-listen", endpoints[i], "--durability", o.durability}
+			args := []string{"--bench-listen", endpoints[i], "--valkey", valkey[i], "--durability", o.durability}
 			if o.delay > 0 {
 				args = append(args, "--emulate-sync", o.delay.String())
-			}
-			if valkey[i] != "" {
-				args = append(args, "--valkey", valkey[i])
 			}
 			return slices.Concat(args, secure, o.serverArgs)
 		},

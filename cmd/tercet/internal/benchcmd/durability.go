@@ -136,7 +136,7 @@ func (a *app) benchDurability(ctx context.Context, o durabilityFlags) error {
 			_ = v.Await(ctx) // without it the server says what is wrong
 		}
 	}
-	s, stopCluster, err := o.startIn(loading, dir, "tercet", binary, true, before)
+	s, stopCluster, err := o.startIn(loading, dir, binary, true, before)
 	if err != nil {
 		return errors.Join(unverified(loading, err), unmount(), os.RemoveAll(dir))
 	}

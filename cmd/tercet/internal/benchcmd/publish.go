@@ -5,10 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"time"
 
@@ -30,9 +28,6 @@ type publishFlags struct {
 	running           target.Flags
 	spread            bool
 	probe             time.Duration
-	baseline          bool
-	baselineBinary    string
-	pairs             int
 	profile           string
 }
 
@@ -54,7 +49,6 @@ message that it delayed.`,
 		Example: cli.Examples(`
 			tercet bench publish --via leader --publishers 256 --size 1024
 			tercet bench publish --via leader --publishers 1 --emulate-sync 5ms
-			tercet bench publish --via leader --publishers 256 --baseline --pairs 4
 			tercet bench publish --publishers 16 --batch 100
 			tercet bench publish --via resp --publishers 16 --window 64
 			tercet bench publish --publishers 64 --consumers 16 --rate 5000 --end-to-end --duration 30s
@@ -101,9 +95,6 @@ message that it delayed.`,
 	o.running.Register(cmd)
 	cmd.Flags().Lookup("bytes").Usage += "; over HTTP only if it is given"
 	f.StringVar(&o.running.Token, "token", "", "bearer token for --server; others can read a command line, so prefer --token-file")
-	f.BoolVar(&o.baseline, "baseline", false, "also run the same engine on hashicorp/raft-wal and the stock transport, in turn, and print ratios")
-	f.StringVar(&o.baselineBinary, "baseline-binary", "", "`path` of the baseline (default: built from bench/baseline, which needs Go)")
-	f.IntVar(&o.pairs, "pairs", 2, "runs of each with --baseline")
 	f.StringVar(&o.kill, "kill", "", "`node` to disrupt: leader, follower or all (SIGKILL), term-leader, pause-leader, slow-follower or slow-leader")
 	f.StringVar(&o.profile, "profile", "", "write CPU, allocation, block and mutex profiles and a trace of each server into this `directory`")
 	return cmd
@@ -116,11 +107,9 @@ func (o *publishFlags) check() error {
 	}
 	invalid.AddIf(o.format != "compact" && o.format != "multipart", "--format %q: want compact or multipart", o.format)
 	invalid.AddIf(o.Timed && o.Consumers == 0, "--end-to-end needs --consumers")
-	invalid.AddIf(o.pairs < 1, "--pairs %d: want at least 1", o.pairs)
-	invalid.AddIf(o.running.Explicit() && (o.via == "leader" || o.delay > 0 || o.baseline || o.kill != "" || o.profile != ""),
-		"--via leader, --emulate-sync, --baseline, --kill and --profile need servers that this command starts: leave out --server")
+	invalid.AddIf(o.running.Explicit() && (o.via == "leader" || o.delay > 0 || o.kill != "" || o.profile != ""),
+		"--via leader, --emulate-sync, --kill and --profile need servers that this command starts: leave out --server")
 	invalid.AddIf(o.kill != "" && o.via != "http", "--kill publishes over HTTP: leave out --via %s", o.via)
-	invalid.AddIf(o.baseline && o.via != "leader", "--baseline has no HTTP interface: add --via leader")
 	return cmp.Or(cli.Usage(invalid.Err()), o.benchCluster.check())
 }
 
@@ -186,12 +175,6 @@ func profile(ctx context.Context, server bench.SubjectNode, prefix string, durin
 	)
 }
 
-// benchRuns is what a run with --baseline prints.
-type benchRuns struct {
-	Runs  []*bench.Report `json:"runs"`
-	Pairs []bench.Pair    `json:"pairs"`
-}
-
 func (a *app) benchPublish(ctx context.Context, o publishFlags, given func(flag string) bool) error {
 	if err := o.check(); err != nil {
 		return err
@@ -200,103 +183,20 @@ func (a *app) benchPublish(ctx context.Context, o publishFlags, given func(flag 
 	if err != nil {
 		return err
 	}
-	ctx, cancel := a.Interruptible(ctx)
-	defer cancel()
 	plan := o.plan(a, w)
 	if o.running.Explicit() {
+		ctx, cancel := a.Interruptible(ctx)
+		defer cancel()
 		return a.publishToRunning(ctx, &o.running, plan, given)
 	}
-	binary, err := launch.Executable()
-	if err != nil {
-		return err
-	}
-	measure := func(variant, binary string) (*bench.Report, error) {
-		s, stop, err := o.start(ctx, a, variant, binary, false)
-		if err != nil {
-			return nil, ended(ctx, err)
-		}
-		defer stop()
+	return a.withCluster(ctx, &o.benchCluster, false, func(ctx context.Context, s *bench.Subject) error {
 		r, err := bench.Measure(ctx, s, plan)
-		if err != nil {
-			return nil, ended(ctx, err)
-		}
-		r.Command, r.Version = commandLine(), a.Version
-		return r, nil
-	}
-	if !o.baseline {
-		r, err := measure("tercet", binary)
 		if err != nil {
 			return err
 		}
+		r.Command, r.Version = commandLine(), a.Version
 		return a.Print(r, r.Text)
-	}
-	baseline, remove, err := findBaseline(ctx, o.baselineBinary)
-	if err != nil {
-		return err
-	}
-	defer remove()
-	var all benchRuns
-	for range o.pairs {
-		var pair [2]*bench.Report
-		for i, v := range []struct{ name, binary string }{{"tercet", binary}, {"raft-wal", baseline}} {
-			if pair[i], err = measure(v.name, v.binary); err != nil {
-				return fmt.Errorf("%s: %w", v.name, err)
-			}
-			all.Runs = append(all.Runs, pair[i])
-		}
-		all.Pairs = append(all.Pairs, bench.Compare(pair[0], pair[1]))
-	}
-	return a.Print(all, func(out io.Writer) error {
-		for _, r := range all.Runs {
-			if err := r.Text(out); err != nil {
-				return err
-			}
-			fmt.Fprintln(out)
-		}
-		for _, p := range all.Pairs {
-			fmt.Fprintln(out, p)
-		}
-		return nil
 	})
-}
-
-// findBaseline returns a binary of bench/baseline: the given one, or one that it builds from the source tree around
-// the working directory.
-func findBaseline(ctx context.Context, given string) (binary string, remove func(), err error) {
-	if given != "" {
-		return given, func() {}, nil
-	}
-	dir, err := os.Getwd()
-	if err != nil {
-		return "", nil, err
-	}
-	for {
-		source := filepath.Join(dir, "bench", "baseline")
-		if _, err := os.Stat(filepath.Join(source, "go.mod")); err == nil {
-			return buildBaseline(ctx, source)
-		}
-		up := filepath.Dir(dir)
-		if up == dir {
-			return "", nil, cli.Usage(errors.New("--baseline: no bench/baseline above the working directory; run it in the source tree or name a binary with --baseline-binary"))
-		}
-		dir = up
-	}
-}
-
-func buildBaseline(ctx context.Context, source string) (binary string, remove func(), err error) {
-	dir, err := os.MkdirTemp("", "tercet-baseline-")
-	if err != nil {
-		return "", nil, err
-	}
-	remove = func() { _ = os.RemoveAll(dir) } // what cannot be removed stays in the temporary directory
-	binary = filepath.Join(dir, "baseline")
-	build := exec.CommandContext(ctx, "go", "build", "-trimpath", "-o", binary, ".")
-	build.Dir = source
-	if out, err := build.CombinedOutput(); err != nil {
-		remove()
-		return "", nil, fmt.Errorf("build %s: %w\n%s", source, err, out)
-	}
-	return binary, remove, nil
 }
 
 func (a *app) benchKill(cmd *cobra.Command, o publishFlags) error {
