@@ -69,7 +69,7 @@ func runOutboxRollout(t *testing.T, version, constant, table string) {
 			app.with("RELEASED=" + harness.BinaryOfRelease(t, version)).run(commands...)
 			return app.with(p.env...).with("PYTHONPATH=", "TERCET_PREVIEW="+strings.ToLower(language), "OUTBOX_TABLE="+constant)
 		}
-		released, updated := create(`"$RELEASED" init`), create(`"$RELEASED" init`, "tercet init --update")
+		released, updated := create(`"$RELEASED" init`), create(`"$RELEASED" init`, "tercet init --update --force")
 		db.query("DROP TABLE IF EXISTS public.tercet_outbox; DROP SCHEMA IF EXISTS tercet_queue CASCADE;" +
 			released.run(fmt.Sprintf(c.run, "schema")))
 		for id, step := range []struct{ writer, relay project }{{released, updated}, {updated, released}} {

@@ -110,13 +110,9 @@ func TestProjects(t *testing.T) {
 			files{"package.json": next, "vercel.toml": "[[functions.'api/a.ts'.experimentalTriggers]]\ntype = 'queue/v2beta'"},
 			files{"vercel.json": ""}, "out of vercel.toml:2,",
 		},
-		"manifest of 0.7.0": {
+		"manifest that names vercel.json": {
 			files{"package.json": next, "vercel.json": trigger, manifestFile: "vercel:\n  - file: vercel.json"},
 			files{triggersFile: ""}, "Then write `file: tercet.triggers.json` in tercet.yaml",
-		},
-		"helper of 0.7.0": {
-			files{"package.json": next, "lib/tercet.js": "process.env.WEBHOOK_SECRET"},
-			files{manifestFile: "{env: WEBHOOK_SECRET}"}, "export WEBHOOK_SECRET=",
 		},
 		"preview's name":    {files{"package.json": next}, files{manifestFile: "acme-shop-pr-12"}, "acme-shop-pr-12"},
 		"proxy":             {files{"package.json": next, "src/proxy.ts": "x"}, nil, "If src/proxy.ts asks for a login"},

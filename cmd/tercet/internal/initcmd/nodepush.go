@@ -39,7 +39,7 @@ func (p *nodeProject) planPush() (*scaffold, error) {
 			retryMax = max(retryMax, *c.RetryAfterSeconds)
 		}
 	}
-	s.addManifest(topics+render("manifest", "$SECRET", s.secretVariable(), "$RETRYMAX", fmt.Sprint(retryMax)), "vercel")
+	s.addManifest(topics+render("manifest", "$RETRYMAX", fmt.Sprint(retryMax)), "vercel")
 	helper := p.codeFile(helperModule)
 	if p.hasPackage() {
 		helper = clientcopy.Package + "/push"

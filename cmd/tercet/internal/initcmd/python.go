@@ -58,7 +58,7 @@ func (p *pythonProject) addRoute(s *scaffold) error {
 	p.addModule(s, "queue_route", source)
 	s.Edits = append(s.Edits, edit, "If middleware asks for a login or redirects, exempt /api/queues. The route verifies a push's signature instead.")
 	s.add(triggersFile, render("python-triggers"))
-	s.addManifest(render("manifest", "$SECRET", s.secretVariable(), "$RETRYMAX", "3600"), "vercel")
+	s.addManifest(render("manifest", "$RETRYMAX", "3600"), "vercel")
 	s.addPushSteps("http://127.0.0.1:8000", command...)
 	return nil
 }

@@ -33,8 +33,6 @@ type scaffold struct {
 	source, topic string
 	// deploy is the text that leads to production.
 	deploy string
-	// joined has the paths of a library's modules that were files of their own, and are now a part of another.
-	joined []string
 }
 
 // newScaffold starts the scaffold of an application. Without a name, that has its directory's.

@@ -38,18 +38,7 @@ func (s *scaffold) samplePreview() string { return shell.Word(s.source + "-pr-12
 // addPushSteps adds the steps of an application that command serves at devURL.
 func (s *scaffold) addPushSteps(devURL string, command ...string) {
 	s.Next = append(s.Next, shell.Command("tercet dev --app %s", devURL)+" -- "+shell.Line(command...))
-	s.deploy = render("push-deploy", "$SOURCE", shell.Word(s.source), "$SECRET", s.secretVariable())
-}
-
-// secretVariable returns the name of the signing secret. A helper or manifest from 0.7.0 knows only the one without a prefix.
-func (s *scaffold) secretVariable() string {
-	const name, former = "TERCET_WEBHOOK_SECRET", "WEBHOOK_SECRET"
-	for _, f := range append([]file{{Path: manifestFile, content: name}}, s.Files...) {
-		if old := s.project.text(f.Path); strings.Contains(f.content, name) && strings.Contains(old, former) && !strings.Contains(old, name) {
-			return former
-		}
-	}
-	return name
+	s.deploy = render("push-deploy", "$SOURCE", shell.Word(s.source))
 }
 
 // completeSteps adds the first and the last command, which depend on where `tercet init` runs.

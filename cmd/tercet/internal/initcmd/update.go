@@ -26,9 +26,6 @@ func (p project) existingCopies() (*scaffold, error) {
 			for _, node.typeScript = range []bool{true, false} {
 				if c := node.library(usual); c.Worker || c.Push {
 					s.addLibrary(node.root, c.Files())
-					for _, name := range c.JoinedFiles() {
-						s.joined = append(s.joined, path.Join(node.root, name))
-					}
 					break // JavaScript beside TypeScript is its compiled output
 				}
 			}
@@ -53,8 +50,14 @@ func Outdated(dir string) bool {
 		if !p.has(f.Path) {
 			return true
 		}
-		return !f.isCurrent(p) && clientcopy.OriginOf(f.Path, p.text(f.Path)) == clientcopy.Replaceable
+		return !f.isCurrent(p) && isFromEarlierInit(p.text(f.Path))
 	})
+}
+
+// isFromEarlierInit reports whether this version or an earlier one wrote a file, and nobody has edited it.
+func isFromEarlierInit(text string) bool {
+	origin := clientcopy.OriginOf(text)
+	return origin == clientcopy.Replaceable || origin == clientcopy.TooOld
 }
 
 // update replaces the project's copies. Their modules depend on each other, so it replaces all or none.
@@ -84,28 +87,27 @@ func (p project) update(force bool) (*scaffold, error) {
 func (s *scaffold) checkReplaceable() error {
 	var edited []string
 	for _, f := range s.Files {
-		switch origin := clientcopy.OriginOf(f.Path, s.project.text(f.Path)); {
+		switch origin := clientcopy.OriginOf(s.project.text(f.Path)); {
 		case origin == clientcopy.Newer:
 			return fmt.Errorf("nothing was updated, because %s is from a later version of Tercet\n"+
 				"hint: use that version, or add --force to go back to this one", f.Path)
+		case origin == clientcopy.TooOld:
+			return fmt.Errorf("nothing was updated, because %s is from a Tercet before %s\n"+
+				"hint: if you have edited the copy, move your changes to files of your own; then add --force",
+				f.Path, clientcopy.OldestVersion)
 		case origin == clientcopy.User && s.project.has(f.Path):
 			edited = append(edited, f.Path)
 		}
 	}
-	// An edit to one of these would stay, and silently have no effect.
-	for _, name := range s.joined {
-		if s.project.has(name) && clientcopy.OriginOf(name, s.project.text(name)) == clientcopy.User && !slices.Contains(edited, name) {
-			edited = append(edited, name)
-		}
-	}
 	if len(edited) > 0 {
-		return fmt.Errorf("nothing was updated, because these files are not as tercet init wrote them:\n  %s\n"+
-			"hint: move your changes to files of your own, then add --force", strings.Join(edited, "\n  "))
+		return fmt.Errorf("nothing was updated, because these files were edited, or are from a Tercet before %s:\n  %s\n"+
+			"hint: move any changes to files of your own, then add --force",
+			clientcopy.OldestVersion, strings.Join(edited, "\n  "))
 	}
 	return nil
 }
 
-// removeObsolete removes the modules that the library no longer has. Of those, only a joined one may have been edited.
+// removeObsolete removes the modules that the library no longer has. One that may have been edited stays.
 func (s *scaffold) removeObsolete() error {
 	for _, folder := range s.libraryFolders() {
 		entries, err := os.ReadDir(filepath.Join(s.project.dir, folder))
@@ -115,8 +117,7 @@ func (s *scaffold) removeObsolete() error {
 		for _, entry := range entries {
 			name := path.Join(folder, entry.Name())
 			current := slices.ContainsFunc(s.Files, func(f file) bool { return f.Path == name })
-			ours := slices.Contains(s.joined, name) || clientcopy.OriginOf(name, s.project.text(name)) == clientcopy.Replaceable
-			if current || !ours {
+			if current || !isFromEarlierInit(s.project.text(name)) {
 				continue
 			}
 			if err := os.Remove(filepath.Join(s.project.dir, name)); err != nil {

@@ -38,18 +38,17 @@ func TestUpdate(t *testing.T) {
 		}
 		check("at first", current, false)
 
-		writeFiles(t, dir, files{module("client"): of("0.8.1"), module("gone"): of("0.8.1"), module("mine"): "x", "tsconfig.json": "{}"})
-		check("from an earlier version", of("0.8.1"), true)
+		writeFiles(t, dir, files{module("client"): of("0.10.0"), module("gone"): of("0.10.0"), module("mine"): "x", "tsconfig.json": "{}"})
+		check("from an earlier version", of("0.10.0"), true)
 		expect(true, "removed "+module("gone"), "--update")
 		check("updated", current, false)
 
-		writeFiles(t, dir, files{module("client"): of("0.8.1"), module("handler"): "edited"})
-		expect(false, module("handler"), "--update")
-		check("beside an edit", of("0.8.1"), true)
-		expect(true, "updated", "--update", "--force")
-		check("forced", current, false)
-		if content(dir, module("handler")) == "edited" {
-			t.Errorf("%s is still the edited file", module("handler"))
+		for text, why := range map[string]string{"edited": module("client"), of("0.9.0"): "is from a Tercet before 0.10.0"} {
+			writeFiles(t, dir, files{module("client"): text, module("gone"): of("0.9.0")})
+			expect(false, why, "--update")
+			check("refused", text, text != "edited")
+			expect(true, "removed "+module("gone"), "--update", "--force")
+			check("forced", current, false)
 		}
 
 		writeFiles(t, dir, files{module("client"): of("100.0.0")})

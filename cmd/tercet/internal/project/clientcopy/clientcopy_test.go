@@ -16,13 +16,14 @@ func TestOriginOf(t *testing.T) {
 		for text, want := range map[string]Origin{
 			f.Content: Replaceable,
 			strings.ReplaceAll(f.Content, "\n", "\r\n"): Replaceable,
-			version("0.8.10"):          Replaceable,
-			version("100.0.0-dev"):     Newer,
-			f.Content + "x":            User,
-			"// Licence\n" + f.Content: User,
-			"":                         User,
+			version("0.10.0-dev"):                       Replaceable,
+			version("0.9.10"):                           TooOld,
+			version("100.0.0-dev"):                      Newer,
+			f.Content + "x":                             User,
+			"// Licence\n" + f.Content:                  User,
+			"":                                          User,
 		} {
-			if got := OriginOf(f.Path, text); got != want {
+			if got := OriginOf(text); got != want {
 				t.Errorf("%.120q…: origin %d, want %d", text, got, want)
 			}
 		}

@@ -63,24 +63,8 @@ func (j JavaScript) Files() (files []File) {
 				add("/"+name+extension, joined.esModule())
 			}
 		}
-		if j.Worker {
-			forward("/receive"+extension, "// Programs for Tercet 0.8.0 import the type Metadata from here.\n", "./"+sharedModule+".js")
-		}
 	}
 	return files
-}
-
-// JoinedFiles returns the paths at which earlier releases wrote the modules that are now a part of another.
-func (j JavaScript) JoinedFiles() (paths []string) {
-	for _, name := range sourceModules() {
-		if fileOf(name) == name {
-			continue
-		}
-		for _, extension := range j.extensions() {
-			paths = append(paths, JavaScriptFolder+"/"+name+extension)
-		}
-	}
-	return paths
 }
 
 func (j JavaScript) extensions() []string {
