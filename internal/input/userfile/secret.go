@@ -27,6 +27,8 @@ func ParseSecret(name string, text []byte) (string, error) {
 		return "", fmt.Errorf("%s is empty", name)
 	case strings.ContainsAny(value, "\r\n"):
 		return "", fmt.Errorf("%s has several lines; it must hold one value and nothing else", name)
+	case strings.Contains(value, "\x00"):
+		return "", fmt.Errorf("%s has a NUL byte; save the file as UTF-8", name)
 	case strings.HasPrefix(value, "${") && Variable(value) != "":
 		return "", fmt.Errorf("%s: variables are not expanded; it must hold the value itself", name)
 	}

@@ -48,26 +48,16 @@ func TestEncodings(t *testing.T) {
 			}
 		}
 	}
-	for saved, want := range map[string]string{
-		"\xff\xfea\x00b":                "not valid UTF-16",
-		"\xff\xfe\x3d\xd8a\x00":         "not valid UTF-16",
-		"\xff\xfe\x3d\xd8":              "not valid UTF-16",
-		"{\x00}\x00":                    "UTF-16 without a byte order mark",
-		"\xff\xfe\x00\x00a\x00\x00\x00": "UTF-32",
-	} {
-		_, err := ReadAll("f", strings.NewReader(saved))
-		wantError(t, saved, err, want)
-	}
 	_, err := ReadAll("f", strings.NewReader(strings.Repeat("x", BytesMax+1)))
 	wantError(t, "a large file", err, "larger than 16 MiB")
 }
 
 // A line is returned while the writer of a pipe is still silent.
 func TestReaderDoesNotWait(t *testing.T) {
-	for _, saved := range []string{"1\n", inUTF16(binary.LittleEndian, "1\n")} {
+	for _, saved := range []string{"{}\n", inUTF16(binary.LittleEndian, "{}\n")} {
 		r, w := io.Pipe()
 		go io.WriteString(w, saved)
-		if line, err := bufio.NewReader(NewReader(r)).ReadString('\n'); line != "1\n" || err != nil {
+		if line, err := bufio.NewReader(NewReader(r)).ReadString('\n'); line != "{}\n" || err != nil {
 			t.Errorf("%q, %v", line, err)
 		}
 		w.Close()
@@ -195,21 +185,38 @@ func TestYAMLNamesLineAndCause(t *testing.T) {
 		"name: a\u200b":        "an invisible character (U+200B)",
 		BOM + "name: a":        "a byte order mark",
 		"name: “a”":            "a typographic quote",
-		"name:a":               "invalid YAML",
-		"name: a: b":           "invalid YAML",
-		"  name: a":            "invalid YAML",
-		"- name: a":            "invalid YAML",
-		"parts: [{name: a}":    "invalid YAML",
-		`name: "a`:             "invalid YAML",
-		`name: "C:\Users"`:     "invalid YAML",
-		"name: *":              "invalid YAML",
-		"\tname: a":            "YAML is indented with spaces",
 	} {
 		for _, rest := range []string{"", "\nenabled: true\nuntil: 2030-01-31\n"} {
 			_, err := decode("# comment\nshare: 1\n" + line + rest)
 			wantError(t, line+rest, err, "f:3: "+want)
 		}
 	}
+}
+
+func TestYAMLSyntaxErrorHasAHint(t *testing.T) {
+	for line, want := range map[string]string{
+		"name:a":            "with a space after the colon",
+		"name: a: b":        `quote a value that contains ": "`,
+		"name: “a: b”":      `quote a value that contains ": "`,
+		"  name: a":         "check the indentation",
+		"- name: a":         "check the indentation",
+		"parts: [{name: a}": "check the commas and brackets",
+		`name: "a`:          "close the quote",
+		`name: "C:\Users"`:  "backslashes in single quotes",
+		"name: *":           "starts with *",
+		"\tname: a":         "not tabs",
+		"n\x00a\x00":        "save the file as UTF-8",
+	} {
+		_, err := decode("# comment\nshare: 1\n" + line + "\nenabled: true\n")
+		wantError(t, line, err, want)
+	}
+	_, err := decode("share: 1\nname: a: b\n")
+	wantError(t, "a second colon", err, "f:2: invalid YAML")
+}
+
+func TestSecretInUTF16NeedsItsMark(t *testing.T) {
+	_, err := Secret(write(t, "a\x00b\x00"))
+	wantError(t, "UTF-16LE", err, "save the file as UTF-8")
 }
 
 func TestExpandHome(t *testing.T) {

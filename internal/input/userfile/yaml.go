@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"io"
 	"regexp"
-	"slices"
-	"sort"
 	"strings"
 	"unicode/utf8"
 
@@ -18,8 +16,7 @@ import (
 func ParseYAML(name string, text []byte) (*yaml.Node, error) {
 	documents, err := parseDocuments(text)
 	if err != nil {
-		line, cause := locateSyntaxError(text, err)
-		return nil, fmt.Errorf("%s:%d: %s", name, line, cause)
+		return nil, explainSyntaxError(name, text, err)
 	}
 	var root *yaml.Node
 	for _, document := range documents {
@@ -52,53 +49,45 @@ func parseDocuments(text []byte) (documents []*yaml.Node, err error) {
 }
 
 var (
-	libraryPrefix = regexp.MustCompile(`^yaml: (line \d+: )?`)
+	libraryPrefix = regexp.MustCompile(`^yaml: (?:line (\d+): )?`)
 	// quotedOrComment matches the parts of a line in which any character is allowed.
 	quotedOrComment = regexp.MustCompile(`"[^"]*"|'[^']*'|(^|[ \t])#.*`)
 )
 
-// locateSyntaxError returns the line and the cause of a parse error. The library names the start of the enclosing block, often
-// one line too early, so this finds the fewest lines that fail in the same way.
-func locateSyntaxError(text []byte, err error) (line int, cause string) {
-	lines := slices.Collect(bytes.Lines(text))
-	line = 1 + sort.Search(len(lines)-1, func(i int) bool {
-		_, partial := parseDocuments(bytes.Join(lines[:i+1], nil))
-		return partial != nil && partial.Error() == err.Error()
-	})
-	// Such a character makes its line part of a value, and the error shows in a later one.
-	for i, text := range lines[:line] {
-		for _, r := range string(quotedOrComment.ReplaceAll(text, nil)) {
-			if invisible(r) || typographicQuote(r) && i+1 == line {
-				return i + 1, describeCharacter(r)
+// explainSyntaxError adds the file's name and a hint to the library's error. Its line can be that of the enclosing block.
+func explainSyntaxError(name string, text []byte, err error) error {
+	// Nobody could see such a character, and a file that has one is refused in any case.
+	for i, line := range bytes.Split(text, []byte("\n")) {
+		for _, r := range string(quotedOrComment.ReplaceAll(line, nil)) {
+			if invisible(r) {
+				return fmt.Errorf("%s:%d: %s", name, i+1, describeCharacter(r))
 			}
 		}
 	}
-	last := lines[line-1]
-	if bytes.HasPrefix(last, []byte("```")) {
-		return line, "a Markdown code fence; delete the lines with ```"
+	cause := libraryPrefix.ReplaceAllString(err.Error(), "")
+	if m := libraryPrefix.FindStringSubmatch(err.Error()); m != nil && m[1] != "" {
+		name += ":" + m[1]
 	}
-	if bytes.ContainsRune(last[:len(last)-len(bytes.TrimLeft(last, " \t"))], '\t') {
-		return line, "YAML is indented with spaces, not tabs"
-	}
-	cause = libraryPrefix.ReplaceAllString(err.Error(), "")
 	for _, h := range [][2]string{
 		{"mapping values are not allowed", `check the indentation and the "key: value" form of this line and the one before, and quote a value that contains ": "`},
 		{"expected ':'", `write "key: value", with a space after the colon`},
-		{"expected key", "check the indentation"},
-		{"expected '-'", "check the indentation"},
+		{"expected key", "check the indentation in the block that starts here"},
+		{"expected '-'", "check the indentation in the list that starts here"},
 		{"expected ','", "check the commas and brackets, and quote a value that contains one of []{},"},
 		{"unexpected end of stream", "close the quote"},
 		{"escape", "put a value with backslashes in single quotes"},
 		{"hexdecimal", "put a value with backslashes in single quotes"},
 		{"alphabetic or numeric", "quote a value that starts with * or &"},
 		{"unknown anchor", "quote a value that starts with *"},
-		{"cannot start any token", "quote a value that starts with @, % or `"},
+		{"cannot start any token", "indent with spaces, not tabs; delete a Markdown code fence; quote a value that starts with @, % or `"},
+		{"tab character", "indent with spaces, not tabs"},
+		{"control characters", "save the file as UTF-8"},
 	} {
 		if strings.Contains(cause, h[0]) {
-			return line, "invalid YAML: " + cause + "; " + h[1]
+			return fmt.Errorf("%s: invalid YAML: %s; %s", name, cause, h[1])
 		}
 	}
-	return line, "invalid YAML: " + cause
+	return fmt.Errorf("%s: invalid YAML: %s", name, cause)
 }
 
 // findMisreading returns the first place where valid YAML does not mean what it appears to.

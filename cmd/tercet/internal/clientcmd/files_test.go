@@ -36,15 +36,16 @@ func TestSendLinesNamesTheCause(t *testing.T) {
 	for input, want := range map[string]string{
 		"{\"to\":\"Zo\xeb\"}\n{\"to\":\"Zo\xe9\"}\n": "line 2 was skipped: not valid UTF-8",
 		`{"to":"\ud800"}` + "\n" + `{"to":"\ud801"}`: "U+FFFD",
-		"{\x00}\x00":                                   "UTF-16",
-		"[\n{\"to\":1},\n{\"to\":2}\n]\n":              "jq -c",
-		"[{\"to\":1},\n{\"to\":2}\n]\n":                "jq -c",
-		"{\"all\": [\n{\"to\":2}\n]}\n":                "jq -c",
-		"{\"count\": 1,\n\"all\": [\n{\"to\":2}\n]}\n": "jq -c",
-		"{\"to\":1}\r{\"to\":2}\r":                     "carriage return",
-		`{"To":1}`:                                     `no field "to" (there is "To")`,
-		`{"to":null}`:                                  `field "to" is null`,
-		`{"to":""}`:                                    `field "to" is empty`,
+		"{\x00}\x00": "not JSON",
+		"\xff\xfe{\x00\"\x00t\x00o\x00\"\x00:\x00\"\x00\x00\xd8a\x00\"\x00}\x00": "U+FFFD",
+		"[\n{\"to\":1},\n{\"to\":2}\n]\n":                                        "jq -c",
+		"[{\"to\":1},\n{\"to\":2}\n]\n":                                          "jq -c",
+		"{\"all\": [\n{\"to\":2}\n]}\n":                                          "jq -c",
+		"{\"count\": 1,\n\"all\": [\n{\"to\":2}\n]}\n":                           "jq -c",
+		"{\"to\":1}\r{\"to\":2}\r":                                               "carriage return",
+		`{"To":1}`:                                                               `no field "to" (there is "To")`,
+		`{"to":null}`:                                                            `field "to" is null`,
+		`{"to":""}`:                                                              `field "to" is empty`,
 	} {
 		q := newFakeQueue(t)
 		code, _, stderr := sendLinesTo(t, q, input, "--key-field", "to")

@@ -108,7 +108,7 @@ func TestManifestProblemsNameTheLineAndTheRightForm(t *testing.T) {
 		{subscription + "  rate: 10", false, "5", "100/s"},
 		{subscription + "  leaseSeconds: 1", false, "5", "from 30"},
 		{"groups:\n- topic: t\n  name: g\n  keyBurst: 2", true, "4", "keyBurst limits nothing"},
-		{"```yaml\ntopics: []\n```", false, "1", "code fence"},
+		{"# shop\n```yaml\ntopics: []\n```", false, "2", "code fence"},
 		{"groups:\n- topic: t", false, "2", "name: GROUP"},
 		{"topics:\n- name: t\n- name: t", false, "3", "line 2"},
 		{"topics:\n- name: t*", false, "2", "prefix"},
