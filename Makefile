@@ -6,15 +6,13 @@ SHELL       := /usr/bin/env bash
 export CGO_ENABLED := 0
 
 GO        ?= go
-# The newest Go that the tests have passed on. Pebble's dependency swiss does not compile with a Go that it does not know,
-# so the go command is told to download this one in place of a later release. `make GOTOOLCHAIN=local` prevents that.
-GO_TESTED := go1.27.5
-GO_FOUND  := $(shell $(GO) env GOVERSION)
-go_minor   = $(or $(shell echo '$(1)' | sed -nE 's/.*go1\.([0-9]+).*/\1/p'),0)
+# A supported Go with its security fixes, if one can be had. `make GOTOOLCHAIN=local` always takes the installed one.
 ifneq ($(origin GOTOOLCHAIN),command line)
-ifeq ($(shell [ $(call go_minor,$(GO_FOUND)) -gt $(call go_minor,$(GO_TESTED)) ] && echo newer),newer)
-export GOTOOLCHAIN := $(GO_TESTED)
-$(shell echo '$(GO_FOUND) is too new for this version of Tercet; using $(GO_TESTED), which Go downloads once' >&2)
+ifneq ($(and $(filter 0,$(MAKELEVEL)),$(filter-out help clean,$(MAKECMDGOALS))),)
+SELECTED  := $(shell GO='$(GO)' .ci/toolchain select)
+ifneq ($(SELECTED),)
+export GOTOOLCHAIN := $(SELECTED)
+endif
 endif
 endif
 # Between releases, the number of commits orders the packages: 1.2.0-dev.1500+0123abcd.
@@ -25,13 +23,13 @@ PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64
 # The same flags for builds and tests, so that they share compiled packages. The linker would discard DWARF in both.
 # PORTABLE=1 builds the files that macOS gets in place of Linux's own.
 SHARED    := -trimpath -gcflags=all=-dwarf=false
-export GOFLAGS := $(filter-out $(SHARED),$(shell $(GO) env GOFLAGS)) $(SHARED)$(if $(PORTABLE), -tags=portable)
+export GOFLAGS := $(filter-out $(SHARED),$(shell GOTOOLCHAIN=local $(GO) env GOFLAGS)) $(SHARED)$(if $(PORTABLE), -tags=portable)
 # Where .ci/deps puts programs from conda-forge, and where Debian puts nginx, ip and mkfs.
 export PATH := $(PATH):$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/tercet/conda/bin:/usr/sbin:/sbin
 
 # Packages whose tests run the binary, and all others.
 E2E       = ./test/e2e/... ./test/compat/... ./test/frameworks/... ./test/upgrade/... ./test/deploy/... ./test/monitoring/... ./test/swarm ./test/workers
-UNIT      = $(shell $(GO) list ./... | grep -vE '/test/(e2e|compat|frameworks|upgrade|deploy|monitoring|swarm|workers)')
+UNIT      = $(shell GOTOOLCHAIN=$(GOTOOLCHAIN) $(GO) list ./... | grep -vE '/test/(e2e|compat|frameworks|upgrade|deploy|monitoring|swarm|workers)')
 # Packages that `make test` leaves to `make test-rest`: the tools, and the internal packages, which the tests of each layer also run.
 REST     := /internal/|/tercet/(bench|compat/gateway/bridge|test/)
 # The packages in which goroutines share the most state.
@@ -64,6 +62,7 @@ build: ## build bin/tercet
 	@$(GO) build -toolexec '$(TOOLEXEC)' -trimpath -ldflags '$(LDFLAGS)' -o bin/tercet ./cmd/tercet
 
 dist: ## archives, .deb and .rpm packages, client libraries and checksums, into dist/ (PLATFORMS=linux/amd64 for one)
+	@$(if $(UNPATCHED_GO),,GO='$(GO)' .ci/toolchain check)
 	GO='$(GO)' deploy/package/build '$(VERSION)' $(PLATFORMS)
 
 deps: ## install what the integration tests need, or print the command that does
@@ -151,7 +150,7 @@ race-compat:
 lint: ## golangci-lint, which includes go vet, and the console's linter and type checker
 	.ci/lint
 
-apidiff: ## check the exported Go API against the last release
+apidiff: ## check the public Go API against the last release
 	.ci/apidiff
 
 vulncheck: ## known vulnerabilities that the code can reach, in Go and the dependencies (reads vuln.go.dev)
@@ -187,5 +186,5 @@ bench-compare: ## the Go benchmarks of wal, codec, engine and RESP, here and at 
 	.ci/bench-compare $(BASE)
 
 clean: ## remove what the other targets made, the data of `make run` included
-	rm -rf bin dist tercet-data {clients/js,test/e2e/clients,test/e2e/orms,test/e2e/orms/drizzle1,test/e2e/sdk,test/e2e/push,test/compat/node,test/frameworks/bullmq,test/deploy/*,server/internal/console,examples/contact-form,examples/workflow}/node_modules \
+	rm -rf bin dist tercet-data clients/js/build {clients/js,test/e2e/clients,test/e2e/orms,test/e2e/orms/drizzle1,test/e2e/sdk,test/e2e/push,test/compat/node,test/frameworks/bullmq,test/deploy/*,server/internal/console,examples/contact-form,examples/workflow}/node_modules \
 		examples/workflow/{.swc,.well-known}
