@@ -1,10 +1,9 @@
-// Command apidiff reports incompatible changes in the non-internal packages of a module:
+// Command apidiff reports incompatible changes in the module's public API:
 //
 //	apidiff OLD-DIRECTORY NEW-DIRECTORY
 //
-// It differs from golang.org/x/exp/cmd/apidiff in three respects. A type may move to another package if it leaves an alias: the stock
-// command reports every use of such a type as a break, and stops comparing its fields and methods. An internal package may move,
-// since no program can name its path. And it accepts the changes in harmless.
+// Unlike golang.org/x/exp/cmd/apidiff, it lets the types that the API uses move to another package of the module, and
+// compares their fields and methods.
 package main
 
 import (
@@ -23,13 +22,14 @@ import (
 	"golang.org/x/tools/go/packages"
 )
 
-// An api holds a module's importable packages by path.
-type api map[string]*types.Package
+// An api holds the loaded public packages by path.
+type api map[string]*packages.Package
 
-// harmless lists incompatible changes that no program outside the module can depend on.
-var harmless = []string{
-	// The released type is internal and no public function returns one, so the only value that a program can assign is nil.
-	"tercet.dev/tercet/server: Options.Regions: changed from *tercet.dev/tercet/server/region.Router to regionRouter",
+// public has the path of each public package, and its public names. Without names, all that it exports is public.
+var public = map[string][]string{
+	"tercet.dev/tercet/server/client": nil,
+	"tercet.dev/tercet/server/node":   nil,
+	"tercet.dev/tercet/server/wire":   {"DeadLetterNotice"},
 }
 
 func main() {
@@ -44,23 +44,11 @@ func main() {
 	fmt.Printf("apidiff: %d packages are compatible\n", len(released))
 }
 
-// load type-checks the source of the importable packages and their dependencies, which is much faster than compiling a release.
+// load type-checks the source of the public packages and their dependencies, which is much faster than compiling a release.
 func load(dir string) api {
-	var paths []string
-	for _, p := range mustLoad(dir, packages.NeedName, "./...") {
-		if p.Name != "main" && !strings.Contains(p.PkgPath+"/", "/internal/") {
-			paths = append(paths, p.PkgPath)
-		}
-	}
-	public := api{}
-	for _, p := range mustLoad(dir, packages.NeedName|packages.NeedImports|packages.NeedDeps|packages.NeedSyntax|packages.NeedTypes, paths...) {
-		public[p.PkgPath] = p.Types
-	}
-	return public
-}
-
-func mustLoad(dir string, mode packages.LoadMode, patterns ...string) []*packages.Package {
-	loaded, err := packages.Load(&packages.Config{Dir: dir, Mode: mode, ParseFile: parseDeclarations}, patterns...)
+	mode := packages.NeedName | packages.NeedModule | packages.NeedImports | packages.NeedDeps | packages.NeedSyntax | packages.NeedTypes
+	config := &packages.Config{Dir: dir, Mode: mode, ParseFile: parseDeclarations}
+	loaded, err := packages.Load(config, slices.Collect(maps.Keys(public))...)
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -73,7 +61,11 @@ func mustLoad(dir string, mode packages.LoadMode, patterns ...string) []*package
 			log.Fatalf("cannot load %s in %s: %v", p.PkgPath, dir, p.Errors)
 		}
 	})
-	return loaded
+	a := api{}
+	for _, p := range loaded {
+		a[p.PkgPath] = p
+	}
+	return a
 }
 
 // parseDeclarations replaces the body of each function with an endless loop, which fits every signature.
@@ -91,79 +83,38 @@ func parseDeclarations(fset *token.FileSet, name string, source []byte) (*ast.Fi
 }
 
 // compare returns the incompatible changes. It modifies both.
-func compare(released, current api) []string {
-	paths := slices.Sorted(maps.Keys(released))
-	for _, path := range paths {
-		if current[path] != nil {
-			undoMoves(released[path], current[path])
-		}
-	}
-	followPackages(released.internal(), current.internal())
-	var breaks []string
-	for _, path := range paths {
-		if current[path] == nil {
-			breaks = append(breaks, path+": removed")
-			continue
-		}
-		for _, change := range apidiff.Changes(released[path], current[path]).Changes {
-			if text := path + ": " + change.Message; !change.Compatible && !slices.Contains(harmless, text) {
-				breaks = append(breaks, text)
+func compare(released, current api) (breaks []string) {
+	for _, path := range slices.Sorted(maps.Keys(public)) {
+		for _, change := range apidiff.Changes(surface(released[path]), surface(current[path])).Changes {
+			if !change.Compatible {
+				breaks = append(breaks, path+": "+change.Message)
 			}
 		}
 	}
 	return breaks
 }
 
-// undoMoves makes each type that has moved behind an alias a type of the public package again, so that
-// its fields and methods are compared. It may have moved from there or from an internal package.
-func undoMoves(released, current *types.Package) {
-	for _, name := range released.Scope().Names() {
-		before, _ := released.Scope().Lookup(name).(*types.TypeName)
-		alias, _ := current.Scope().Lookup(name).(*types.TypeName)
-		if before == nil || alias == nil || !alias.IsAlias() {
-			continue
+// surface returns a package with the public names of p. It moves the types of the whole module into it, because apidiff
+// compares the types of another package only by their names.
+func surface(p *packages.Package) *types.Package {
+	out := types.NewPackage(p.PkgPath, p.Name)
+	packages.Visit([]*packages.Package{p}, nil, func(used *packages.Package) {
+		if used.Module == nil || !used.Module.Main {
+			return
 		}
-		moved, ok := types.Unalias(alias.Type()).(*types.Named)
-		if !ok || moved.Obj().Pkg() == current {
-			continue
-		}
-		if before.IsAlias() {
-			old, ok := types.Unalias(before.Type()).(*types.Named)
-			if !ok || old.String() == moved.String() || !strings.Contains(old.String(), "/internal/") {
-				continue
+		for _, name := range used.Types.Scope().Names() {
+			object, only := used.Types.Scope().Lookup(name), public[p.PkgPath]
+			isPublic := used == p && (only == nil || slices.Contains(only, name))
+			if !isPublic {
+				name = used.Name + "." + name // which counts as unexported
 			}
-			*old.Obj() = *types.NewTypeName(before.Pos(), released, name, old)
-		}
-		*moved.Obj() = *types.NewTypeName(alias.Pos(), current, name, moved)
-	}
-}
-
-// internal returns the internal packages that the API depends on, by path.
-func (a api) internal() map[string]*types.Package {
-	found := map[string]*types.Package{}
-	for next := slices.Collect(maps.Values(a)); len(next) > 0; next = next[1:] {
-		for _, p := range next[0].Imports() {
-			if strings.Contains(p.Path(), "/internal/") && found[p.Path()] == nil {
-				found[p.Path()] = p
-				next = append(next, p)
+			if t, ok := object.(*types.TypeName); ok {
+				*t = *types.NewTypeName(t.Pos(), out, name, t.Type())
+			}
+			if isPublic {
+				out.Scope().Insert(object)
 			}
 		}
-	}
-	return found
-}
-
-// followPackages gives the types of each internal package that is gone the path of the new package with the same name.
-func followPackages(released, current map[string]*types.Package) {
-	for _, from := range released {
-		for _, to := range current {
-			if from.Name() != to.Name() || current[from.Path()] != nil || released[to.Path()] != nil {
-				continue
-			}
-			for _, name := range from.Scope().Names() {
-				if t, ok := from.Scope().Lookup(name).(*types.TypeName); ok && t.Pkg() == from && to.Scope().Lookup(name) != nil {
-					*t = *types.NewTypeName(t.Pos(), to, name, t.Type())
-				}
-			}
-		}
-	}
+	})
+	return out
 }

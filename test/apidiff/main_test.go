@@ -9,7 +9,7 @@ import (
 
 func module(t *testing.T, files map[string]string) api {
 	dir := t.TempDir()
-	files["go.mod"] = "module example.com/m\ngo 1.26\n"
+	files["go.mod"] = "module tercet.dev/tercet\ngo 1.26\n"
 	for name, content := range files {
 		os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o700)
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600); err != nil {
@@ -19,42 +19,30 @@ func module(t *testing.T, files map[string]string) api {
 	return load(dir)
 }
 
-func TestMovedType(t *testing.T) {
-	const user = `package b; import "example.com/m/a"; func Use(a.T) {}`
-	for moved, want := range map[string]string{
-		"type U struct{ X, Y int }; func (U) M() {}": "",
-		"type U struct{ Y int }; func (U) M() {}":    "example.com/m/a: T.X: removed",
-		"type U struct{ X int }":                     "example.com/m/a: T.M: removed",
-	} {
-		const definition = "type T struct{ X int }; func (T) M() {}"
-		for _, before := range []string{definition, `import "example.com/m/a/internal/old"; type T = old.T`} {
-			released := module(t, map[string]string{
-				"a/a.go": "package a; " + before, "a/internal/old/old.go": "package old; " + definition, "b/b.go": user,
-			})
-			current := module(t, map[string]string{
-				"a/a.go":            `package a; import "example.com/m/a/internal/c"; type T = c.U`,
-				"a/internal/c/c.go": "package c; " + moved,
-				"b/b.go":            user,
-			})
-			// The report qualifies a method with the package that declared it.
-			got := strings.Replace(strings.Join(compare(released, current), "\n"), "./internal/old.example.com/m/a.", "", 1)
-			if got != want {
-				t.Errorf("%s, then %s: got %q, want %q", before, moved, got, want)
-			}
-		}
-	}
+// tree returns a module whose client returns a type of the package in dir.
+func tree(t *testing.T, dir, definition, wire string) api {
+	return module(t, map[string]string{
+		"server/client/c.go": `package client; import c "tercet.dev/tercet/` + dir + `"; func F() *c.T { return nil }`,
+		"server/node/n.go":   `package node; import _ "tercet.dev/tercet/server/wire"`,
+		"server/wire/w.go":   "package wire; " + wire,
+		dir + "/c.go":        "package " + filepath.Base(dir) + "; " + definition,
+	})
 }
 
-func TestMovedInternalPackage(t *testing.T) {
-	build := func(dir, result string) api {
-		return module(t, map[string]string{
-			"a/a.go":      `package a; import "example.com/m/` + dir + `"; func F() *c.` + result + ` { return nil }`,
-			dir + "/c.go": "package c; type T int; type U string",
-		})
-	}
-	for result, want := range map[string]int{"T": 0, "U": 1} {
-		if got := compare(build("internal/c", "T"), build("internal/group/c", result)); len(got) != want {
-			t.Errorf("with the result %s: %q, want %d breaks", result, got, want)
+func TestCompare(t *testing.T) {
+	const definition = "type T struct{ X int }; func (T) M() {}"
+	const notice = "type DeadLetterNotice struct{ Topic string }"
+	for _, c := range []struct{ definition, wire, want string }{
+		{"type T struct{ X, Y int }; func (T) M() {}", notice, ""},
+		{"type T struct{ Y int }; func (T) M() {}", notice, "T.X: removed"},
+		{"type T struct{ X int }", notice, "T.M: removed"},
+		{definition, "type DeadLetterNotice struct{}", "DeadLetterNotice.Topic: removed"},
+		{definition, "", "DeadLetterNotice: removed"},
+	} {
+		released := tree(t, "internal/old", definition+"; func Unused() {}", notice+"; type Other int")
+		breaks := compare(released, tree(t, "engine/moved", c.definition, c.wire))
+		if got := strings.Join(breaks, "\n"); len(breaks) > 1 || !strings.HasSuffix(got, c.want) || (got == "") != (c.want == "") {
+			t.Errorf("%+v: got %q", c, got)
 		}
 	}
 }
