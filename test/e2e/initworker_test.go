@@ -83,7 +83,7 @@ func TestInitWorkerTypes(t *testing.T) {
 	newProject(t, applicationDir(t, "types"), typeScriptProject).run("tercet init", "PATH=../../node_modules/.bin:$PATH", "tsc --noEmit", "eslint .")
 }
 
-// TestCopiesAreSound checks the modules that init joins as strictly as their source, and loads each form of them.
+// TestCopiesAreSound checks the modules that init copies as strictly as their source, and loads each form of them.
 func TestCopiesAreSound(t *testing.T) {
 	testenv.Integration(t)
 	beside(t)
@@ -109,6 +109,7 @@ func TestInitWorkerOptions(t *testing.T) {
 	testenv.Integration(t)
 	beside(t)
 	url := harness.Start(t, harness.Options{Nodes: 1}).Leader().URL()
+	compileClientModules(t)
 	p := newProject(t, application(t, "worker"), nil).with("TERCET_URL=" + url)
 	if out := p.run("node --test --test-reporter=tap options.test.js"); !strings.Contains(out, "\n# pass 9\n") {
 		t.Error(out)

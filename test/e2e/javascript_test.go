@@ -4,9 +4,11 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -34,8 +36,20 @@ func absolute(t *testing.T, path string) string {
 	return path
 }
 
-func clientPackage(t *testing.T, env ...string) project {
+var compileOnce = sync.OnceValues(func() ([]byte, error) {
+	return exec.Command(javaScriptClient+"/node_modules/.bin/tsc", "--noCheck", "-p", javaScriptClient).CombinedOutput()
+})
+
+// compileClientModules writes build/modules, from which tests import what the bundle does not export.
+func compileClientModules(t *testing.T) {
 	harness.InstallPackages(t, javaScriptClient)
+	if out, err := compileOnce(); err != nil {
+		t.Fatalf("tsc: %v\n%s", err, out)
+	}
+}
+
+func clientPackage(t *testing.T, env ...string) project {
+	compileClientModules(t)
 	return newProject(t, javaScriptClient, nil).with(env...)
 }
 

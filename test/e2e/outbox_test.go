@@ -100,6 +100,7 @@ func TestPythonMigrations(t *testing.T) {
 func TestOutboxDatabase(t *testing.T) {
 	testenv.Integration(t)
 	p, _, _ := newOutboxProject(t, 1)
+	compileClientModules(t)
 	p.nodeTest("database.test.js")
 }
 

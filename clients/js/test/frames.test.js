@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { field, readFrames, storedHeaders, writeFrames } from "../dist/esm/frames.js";
-import { receivedDetails } from "../dist/esm/push-delivery.js";
+import { field, readFrames, storedHeaders, writeFrames } from "../build/modules/frames.js";
+import { receivedDetails } from "../build/modules/push-delivery.js";
 
 let seed = Number(process.env.TERCET_SEED) % 2 ** 30 || 1;
 const random = (below) => (seed = (seed * 48271) % 2147483647) % below;

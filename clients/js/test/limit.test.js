@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
 import { send } from "tercet-queue/push";
-import { Limit } from "../dist/esm/limit.js";
+import { Limit } from "../build/modules/limit.js";
 
 test("requests wait behind others that succeed, and give up behind others that time out", async (t) => {
   let now = 0;

@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
-import { nodeURLs } from "../dist/esm/config.js";
-import { Nodes } from "../dist/esm/nodes.js";
+import { nodeURLs } from "../build/modules/config.js";
+import { Nodes } from "../build/modules/nodes.js";
 
 const replyOf = (role, status = 200) => ({ status, headers: { "tercet-role": role } });
 

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { databaseOf } from "../dist/esm/outbox-drivers.js";
-import { END_CONNECTION } from "../dist/esm/outbox-table.js";
+import { databaseOf } from "../build/modules/outbox-drivers.js";
+import { END_CONNECTION } from "../build/modules/outbox-table.js";
 
 test("a driver may return booleans as text", async () => {
   for (const [readonly, ends] of [[false, false], ["f", false], ["false", false], [true, true], ["t", true]]) {

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
-import { Nodes } from "../dist/esm/nodes.js";
+import { Nodes } from "../build/modules/nodes.js";
 
 const timelines = JSON.parse(readFileSync(new URL("../../testdata/timelines.json", import.meta.url), "utf8")).nodes;
 

@@ -6,7 +6,7 @@ import { runWorker, setHooks, topic } from "tercet-queue";
 import * as push from "tercet-queue/push";
 import { captureSends, runHandler } from "tercet-queue/testing";
 import { z } from "zod";
-import { decode } from "../dist/esm/payload.js";
+import { decode } from "../build/modules/payload.js";
 
 process.env.TERCET_URL = "no server";
 let sent;

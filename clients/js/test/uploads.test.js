@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
-import { fetchFromAnyNode } from "../dist/esm/push-transport.js";
+import { fetchFromAnyNode } from "../build/modules/push-transport.js";
 
 process.env.TERCET_URL = "http://node";
 const MIB = 1 << 20;

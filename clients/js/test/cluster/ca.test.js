@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { runWorker } from "tercet-queue";
 import * as push from "tercet-queue/push";
-import { exchangeInThread } from "../../dist/esm/thread.js";
+import { exchangeInThread } from "../../build/modules/thread.js";
 import { newTopic, startProgram, url } from "./support.js";
 
 const { CA_FILE } = process.env;

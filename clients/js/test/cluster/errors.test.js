@@ -2,8 +2,8 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { readFrames } from "../../dist/esm/frames.js";
-import { sendRows } from "../../dist/esm/outbox-send.js";
+import { readFrames } from "../../build/modules/frames.js";
+import { sendRows } from "../../build/modules/outbox-send.js";
 import { batchOf, newTopic, proxy, range, setEnv } from "./support.js";
 
 const table = JSON.parse(readFileSync(new URL("../../../testdata/errors.json", import.meta.url), "utf8"));

@@ -1,9 +1,10 @@
 // Where the table is, and what a relay costs the database.
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
-import { Relay } from "../../../../clients/js/dist/esm/outbox-relay.js";
+import { Relay } from "../../../../clients/js/build/modules/outbox-relay.js";
+import { runWorker } from "../../../../clients/js/build/modules/worker.js";
 import {
-  flushOutbox, newTopic, OUTBOX_MIGRATION, OUTBOX_SCHEMA, pool, programs, range, runWorker, startWorker, stored, transaction, until,
+  flushOutbox, newTopic, OUTBOX_MIGRATION, OUTBOX_SCHEMA, pool, programs, range, startWorker, stored, transaction, until,
 } from "./support.js";
 
 const count = async (table) => (await pool.query(`SELECT FROM ${table}`)).rowCount;
@@ -97,9 +98,12 @@ test("a long interval does not delay a stop", async (t) => {
   const [topic, stopping] = [newTopic(), new AbortController()];
   await assert.rejects(runWorker([], { outbox: pool, outboxIntervalSeconds: 0, signal: stopping.signal }), /outboxIntervalSeconds/);
   const polled = t.mock.method(Relay.prototype, "pauseAfter");
-  const stop = startWorker(t, [], { outbox: pool, outboxIntervalSeconds: 3600 });
+  const running = new AbortController();
+  t.after(() => running.abort());
+  const worker = runWorker([], { outbox: pool, outboxIntervalSeconds: 3600, signal: running.signal });
   await until(() => polled.mock.callCount() > 0);
   await commit(topic, 1);
-  await stop();
+  running.abort();
+  await worker;
   assert.deepEqual([polled.mock.calls.map(({ result }) => result), await count("tercet_outbox")], [[3_600_000], 1]);
 });

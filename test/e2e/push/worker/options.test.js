@@ -3,7 +3,8 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { afterEach, test } from "node:test";
-import { describe, receive } from "./lib/tercet/client.js";
+import { describe } from "../../../../../clients/js/build/modules/describe.js";
+import { receive } from "../../../../../clients/js/build/modules/receive.js";
 import { consume } from "./lib/tercet/consume.js";
 import { send } from "./lib/tercet/send.js";
 

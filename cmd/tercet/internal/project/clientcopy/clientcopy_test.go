@@ -1,8 +1,9 @@
 package clientcopy
 
 import (
-	"maps"
 	"os"
+	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -42,27 +43,24 @@ func TestPackagesHaveTercetsVersion(t *testing.T) {
 	}
 }
 
-// TestJoinedNames checks that the JavaScript library's modules can be joined: in a file, each name means one thing.
-func TestJoinedNames(t *testing.T) {
-	for _, module := range sourceModules() {
-		if rest := linkLine.ReplaceAllString(source("js/src/"+module+".ts"), ""); strings.Contains(rest, "\nimport ") {
-			t.Errorf("%s has an import that is not of the form `import { a, b } from \"c\";`, on one line", module)
-		}
-		if fileOf(module) != module {
-			continue
-		}
-		j := join(module, ".ts")
-		names := slices.Collect(maps.Values(j.namespaces))
-		for _, match := range declaration.FindAllStringSubmatch(j.body, -1) {
-			names = append(names, match[3])
-		}
-		for _, imported := range slices.Concat(slices.Collect(maps.Values(j.imports))...) {
-			names = append(names, imported[strings.LastIndex(imported, " ")+1:])
-		}
-		slices.Sort(names)
-		for i := 1; i < len(names); i++ {
-			if names[i] == names[i-1] {
-				t.Errorf("two modules of the file %s have the name %s", module, names[i])
+func TestJavaScriptCopyHasWhatItImports(t *testing.T) {
+	specifier := regexp.MustCompile(`(?m)(?:from |require\()["']([.@][^"']+)["']\)?;$`)
+	for _, j := range []JavaScript{{}, {CommonJS: true}, {TypeScript: true, Extension: ".ts"}} {
+		for _, j.Push = range []bool{false, true} {
+			j.Worker = !j.Push
+			files, imports := j.Files(), 0
+			for _, f := range files {
+				for _, match := range specifier.FindAllStringSubmatch(f.Content, -1) {
+					imports++
+					target := path.Join(path.Dir(f.Path), match[1])
+					copied := slices.ContainsFunc(files, func(f File) bool { return f.Path == target })
+					if !copied && (!j.Push || match[1] != "@vercel/queue") {
+						t.Errorf("%+v: %s imports %s", j, f.Path, match[1])
+					}
+				}
+			}
+			if imports == 0 {
+				t.Errorf("%+v: found no imports", j)
 			}
 		}
 	}
