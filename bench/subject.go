@@ -211,11 +211,7 @@ const (
 )
 
 // ReadCounters reads the counters of the node with the given HTTP address.
-func ReadCounters(ctx context.Context, addr string) (Counters, error) {
-	return new(Subject).readCounters(ctx, addr)
-}
-
-func (s *Subject) readCounters(ctx context.Context, addr string) (Counters, error) {
+func (s *Subject) ReadCounters(ctx context.Context, addr string) (Counters, error) {
 	var node wire.Node
 	if err := s.getJSON(ctx, addr, "/v1/node", &node); err != nil {
 		return Counters{}, err
@@ -268,7 +264,7 @@ func (s *Subject) counters(ctx context.Context) map[string]Counters {
 			continue // see Report.describe
 		}
 		reading.Go(func() {
-			if c, err := s.readCounters(ctx, n.HTTP); err == nil {
+			if c, err := s.ReadCounters(ctx, n.HTTP); err == nil {
 				mu.Lock()
 				defer mu.Unlock()
 				all[n.ID] = c

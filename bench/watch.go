@@ -26,13 +26,9 @@ type Watch struct {
 	recorder *timelineRecorder
 }
 
-// RunWatch publishes w to all of s's servers, over HTTP or RESP, and keeps a ledger. progress may be nil.
-func RunWatch(ctx context.Context, s *Subject, via Via, w Workload, progress func(published, acknowledged int64)) (*Watch, error) {
-	return RunWatchUntil(ctx, nil, s, via, w, progress)
-}
-
-// RunWatchUntil is RunWatch with a load that ends early if stop is closed.
-func RunWatchUntil(
+// RunWatch publishes w to all of s's servers, over HTTP or RESP, and keeps a ledger. The load ends early if stop is
+// closed. progress may be nil.
+func RunWatch(
 	ctx context.Context, stop <-chan struct{}, s *Subject, via Via, w Workload, progress func(published, acknowledged int64),
 ) (*Watch, error) {
 	w.Stamped, w.Batch, w.Consumers = true, 1, 0

@@ -17,14 +17,14 @@ func TestSyncDelayShowsInTheMetrics(t *testing.T) {
 	api := n.NewClient()
 	defer api.Close()
 	meanSync := func() time.Duration {
-		before, err := bench.ReadCounters(t.Context(), n.HTTP)
+		before, err := new(bench.Subject).ReadCounters(t.Context(), n.HTTP)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if answer := api.Do(t.Context(), "POST", "/api/v3/topic/t", nil, strings.NewReader("x")); answer.Outcome != harness.OK {
 			t.Fatal(answer)
 		}
-		after, err := bench.ReadCounters(t.Context(), n.HTTP)
+		after, err := new(bench.Subject).ReadCounters(t.Context(), n.HTTP)
 		if err != nil {
 			t.Fatal(err)
 		}

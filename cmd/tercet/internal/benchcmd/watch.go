@@ -134,7 +134,7 @@ func (a *app) watch(loading, ctx context.Context, http *target.HTTP, valkey *tar
 	defer func() { _ = evictions.Stop() }() // for an aborted run, which has no report
 	loading, cancel := evictions.Until(loading)
 	defer cancel()
-	watch, err := bench.RunWatchUntil(ctx, loading.Done(), s, via, w, a.progress())
+	watch, err := bench.RunWatch(ctx, loading.Done(), s, via, w, a.progress())
 	if err != nil {
 		return nil, err
 	}
