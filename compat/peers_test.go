@@ -159,7 +159,7 @@ func TestScriptShowAndPeakMemory(t *testing.T) {
 	c := dial(t, addr)
 	sha := c.do("SCRIPT", "LOAD", "return 1")[len("$40|"):]
 	c.check([][2]string{{"SCRIPT SHOW " + strings.ToUpper(sha), "$8|return 1"}, {"SCRIPT SHOW x", "-NOSCRIPT No matching script."}})
-	if perc := infoField(c.do("INFO", "memory"), "used_memory_peak_perc"); !regexp.MustCompile(`^\d\d?\.\d\d%$`).MatchString(perc) {
+	if perc := infoField(c.do("INFO", "memory"), "used_memory_peak_perc"); !regexp.MustCompile(`^(\d\d?\.\d\d|100\.00)%$`).MatchString(perc) {
 		t.Errorf("used_memory_peak_perc: %q", perc)
 	}
 }
