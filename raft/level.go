@@ -26,8 +26,8 @@ const levelStatusAgeMax = 3 * time.Second
 // sameRelease is the remedy shown to a node whose release is too old.
 const sameRelease = "run the release that the other nodes run"
 
-// upgradeAtOnce is the remedy for a cluster below feature.Oldest.
-const upgradeAtOnce = "take a backup, stop all nodes, install the new release on each, and start them"
+// UpgradeAtOnce is how a cluster below feature.Oldest is upgraded.
+const UpgradeAtOnce = "take a backup, stop all nodes, install the new release on each, and start them"
 
 func (n *Node) levelMax() uint32 {
 	if n.cfg.test.levelMax != nil {
@@ -50,10 +50,10 @@ func (n *Node) checkStoredLevel() error {
 	}
 	if have := n.replica.StoredLevel(); have != 0 && have < n.levelMin() {
 		reason := fmt.Sprintf("node %s has data at feature level %d, which cannot be upgraded one node at a time: %s",
-			n.cfg.Name, have, upgradeAtOnce)
+			n.cfg.Name, have, UpgradeAtOnce)
 		n.mesh.RefuseEarlierReleases(reason)
 		n.log.Warn("this node connects to no earlier release. Until a majority runs this one, the earlier release can be put back",
-			"featureLevel", have, "upgrade", upgradeAtOnce)
+			"featureLevel", have, "upgrade", UpgradeAtOnce)
 	}
 	return nil
 }
@@ -63,7 +63,7 @@ func (n *Node) checkRelease(other *introduction) error {
 	if other.Level != nil && *other.Level >= n.levelMin() {
 		return nil
 	}
-	return &StartError{Kind: ErrRefused, Remedy: "upgrade it first; for a cluster that has data, " + upgradeAtOnce,
+	return &StartError{Kind: ErrRefused, Remedy: "upgrade it first; for a cluster that has data, " + UpgradeAtOnce,
 		Message: fmt.Sprintf("node %s at %s runs a release before 0.9.0", datadir.NameOf(other.ID), other.Addr)}
 }
 
@@ -78,7 +78,7 @@ func (n *Node) askToJoin(ctx context.Context, addr string) (introduction, error)
 		return a, fmt.Errorf("the node at %s is not in a cluster yet", addr)
 	case a.NeedLevel < n.levelMin():
 		return a, fmt.Errorf("the cluster of the node at %s is at feature level %d, and this release joins from level %d: "+
-			"run tercet cluster finalize there, or %s", addr, a.NeedLevel, n.levelMin(), upgradeAtOnce)
+			"run tercet cluster finalize there, or %s", addr, a.NeedLevel, n.levelMin(), UpgradeAtOnce)
 	}
 	return n.ask(ctx, addr, introduction{Want: "join"})
 }

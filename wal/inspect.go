@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"sort"
 	"time"
 
@@ -75,6 +76,36 @@ type Report struct {
 func Dump(fsys disk.FS, dir string, fn func(*Record) error) error {
 	_, err := inspect(fsys, dir, fn)
 	return err
+}
+
+// Peek calls fn for the records of the newest segment that has an entry, and of those after it. It takes no lock, so the
+// node may be running, and it may miss the latest records. Within a segment the records are in order.
+func Peek(dir string, fn func(*Record) error) error {
+	p := &segmentOpener{fs: disk.OS(), dir: dir, mode: disk.ReadOnly}
+	l, err := list(p.fs, dir)
+	if err != nil {
+		return fmt.Errorf("wal: list %s: %w", dir, err)
+	}
+	c, err := p.findChain(l)
+	if err != nil {
+		return wrapOpen(err)
+	}
+	hasEntry := false
+	in := &inspector{report: &Report{Segments: make([]SegmentReport, 1)}, fn: func(r *Record) error {
+		hasEntry = hasEntry || r.Kind == recordEntry.String()
+		return fn(r)
+	}}
+	for _, segment := range slices.Backward(c.links) {
+		file, sc, err := p.open(segment.id, c.stream)
+		if err != nil {
+			return err
+		}
+		_, err = sc.scan(segment.end, in)
+		if err = errors.Join(err, file.Close()); err != nil || hasEntry {
+			return err
+		}
+	}
+	return nil
 }
 
 // Verify reads a stopped node's log as Open would, without modifying it. Corruption is returned in the report. The error is for a failed

@@ -127,9 +127,10 @@ func NextItem(r *Reader, it *EntryItem) (ok bool, err error) {
 
 // EntryInfo is the head of an entry, for tools that print a log.
 type EntryInfo struct {
-	Level    uint32
-	Stamp    Stamp
-	Commands int
+	// Level is the feature level under which the entry was built, and LevelAfter the one that it leaves.
+	Level, LevelAfter uint32
+	Stamp             Stamp
+	Commands          int
 }
 
 // EntryStamp returns the timestamps of a log entry, decoding only its header.
@@ -146,7 +147,7 @@ func InspectEntry(entry []byte) (EntryInfo, error) {
 	if err != nil {
 		return EntryInfo{}, err
 	}
-	info := EntryInfo{Level: h.level, Stamp: h.Stamp}
+	info := EntryInfo{Level: h.level, LevelAfter: h.level, Stamp: h.Stamp}
 	var it EntryItem
 	for {
 		ok, err := NextItem(&r, &it)
@@ -154,5 +155,12 @@ func InspectEntry(entry []byte) (EntryInfo, error) {
 			return info, err
 		}
 		info.Commands++
+		if len(it.Command) > 0 && Kind(it.Command[0]) == CmdLevel {
+			raise, err := DecodeCommand(it.Command)
+			if err != nil {
+				return info, err
+			}
+			info.LevelAfter = max(info.LevelAfter, raise.(*Level).Level)
+		}
 	}
 }

@@ -23,7 +23,8 @@ func (a *app) restartCommand() *cobra.Command {
 		Short:   "Restart this host's node while the others are in sync, and wait for it",
 		GroupID: cli.GroupRun,
 		Long: `Restarts the systemd service after an upgrade or a change to the settings. It first checks the settings with the
-installed program, and refuses unless the other nodes are in sync. If this node is down, it skips the second check.
+installed program. Unless this node is down, it also refuses if another node is not in sync, or if the cluster's
+feature level is too low for an upgrade of one node at a time.
 It then waits until the node is in sync, and shows the node's log if that exits or makes no progress.
 
 It needs root, and no token. It takes no lock, so run it on one host at a time, in any order.`,
@@ -43,7 +44,7 @@ It needs root, and no token. It takes no lock, so run it on one host at a time, 
 		},
 	}
 	f := cmd.Flags()
-	f.BoolVar(&o.Force, "force", false, "restart although another node is not in sync")
+	f.BoolVar(&o.Force, "force", false, "restart without checking the other nodes and the feature level")
 	f.DurationVar(&o.Wait, "wait", 5*time.Minute, "how long to wait for a node that makes no progress")
 	f.StringVar(&cert, "cert", "", "PEM `file` with a client certificate, if the nodes require one")
 	f.StringVar(&key, "key", "", "PEM `file` with that certificate's private key")

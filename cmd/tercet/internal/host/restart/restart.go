@@ -48,7 +48,7 @@ type Node struct {
 
 // Options are the flags of `tercet restart`.
 type Options struct {
-	// Force skips the check of the other nodes.
+	// Force skips the checks of the other nodes and of the cluster's feature level.
 	Force bool
 	// Wait is how long the node may make no progress.
 	Wait time.Duration
@@ -63,6 +63,9 @@ func (n *Node) Restart(ctx context.Context, o Options) (name string, _ error) {
 	if before.Exited { // a node that is still starting may already vote
 		n.Note("this node is down, so the others are not checked")
 	} else if !o.Force {
+		if err := n.checkLevel(); err != nil {
+			return "", cli.WithExit(cli.ExitPrecondition, fmt.Errorf("nothing was restarted: %w", err))
+		}
 		if err := n.checkOthers(ctx); err != nil {
 			return "", cli.WithExit(cli.ExitPrecondition, fmt.Errorf("nothing was restarted: %w\nhint: run this again when "+
 				"`tercet cluster status` shows all zones in sync; --force restarts now, which can stop the cluster until this node is back", err))
