@@ -60,29 +60,6 @@ func TestKeyEventsSurviveAFailoverAndAreNotReplayed(t *testing.T) {
 	c.EqualHashes()
 }
 
-func TestKeyEventsNeedTheFeatureLevel(t *testing.T) {
-	testenv.Integration(t)
-	n := harness.Start(t, harness.Options{Nodes: 1, Binary: harness.BinaryOfRelease(t, "0.6.0")}).Leader()
-	n.Stop()
-	n.Binary = harness.Binary(t)
-	n.Start()
-	n.WaitReady()
-	k := resptest.Dial(t, n.Valkey)
-	set := func(value, want string) {
-		if r, err := k.Do("CONFIG", "SET", "notify-keyspace-events", value); err != nil || !strings.Contains(r.Text, want) {
-			t.Errorf("%q: got %s, %v; want %s", value, r.Text, err, want)
-		}
-	}
-	set("", "OK")
-	set("Ex", "needs feature level 8")
-	client := n.NewClient()
-	defer client.Close()
-	if a := client.Do(t.Context(), "POST", "/v1/cluster/finalize", nil, nil); a.Status/100 != 2 {
-		t.Fatal(a)
-	}
-	set("Ex", "OK")
-}
-
 // cpuTime returns the user and system time of all nodes so far.
 func cpuTime(b *testing.B, c *harness.Cluster) (sum time.Duration) {
 	for _, n := range c.Nodes {

@@ -116,7 +116,7 @@ func TestMessagesSurviveAFailoverAndAreNotReplayed(t *testing.T) {
 
 func TestMessagesArriveOnceDuringAnUpgrade(t *testing.T) {
 	testenv.Integration(t)
-	c := harness.Start(t, harness.Options{Binary: harness.BinaryOfRelease(t, "0.5.0")})
+	c := harness.Start(t, harness.Options{Binary: harness.ReleasedBinary(t)})
 	followers, leader := c.Followers()
 	for i, n := range []*harness.Node{followers[0], leader, followers[1]} {
 		n.Kill()
