@@ -51,7 +51,6 @@ type Workload struct {
 	// Groups is the number of consumer groups, named by GroupName. With 0 or 1 there is only Group.
 	Groups int `json:"groups,omitempty"`
 	// Sequential makes each consumer wait for the response to its acknowledgement before it receives again, even if it is an Overlapper.
-	// It is not for applications.
 	Sequential bool `json:"sequential,omitempty"`
 
 	// Stamped starts each body with its publisher and sequence number, so that lost and duplicate messages can be detected.

@@ -46,7 +46,6 @@ type Options struct {
 
 	// Peers, which only package raft can set, fetches intact copies of damaged payloads from other nodes. If it is nil, reading a damaged
 	// payload stops the engine.
-	// It is not for applications.
 	Peers integrity.Peers
 
 	// Overrides for tests: see the fields of the same names in store.Config.

@@ -10,7 +10,7 @@ import (
 //
 // reached is the date to which the cluster had jumped: WallTime has never been between the new date and that one. It describes the last
 // call that lowered WallTime, and is the Unix epoch if none has.
-// It is not for applications: POST /v1/cluster/reset-date also resumes the schedules.
+// POST /v1/cluster/reset-date calls it, and also resumes the schedules.
 func (n *Node) ResetDate(ctx context.Context) (reached time.Time, err error) {
 	if err := n.admin(ctx, adminRequest{Do: "reset-date"}); err != nil {
 		return time.Time{}, err

@@ -19,7 +19,6 @@ func (n *Node) Stats() (topics []proto.TopicStats, wall int64, err error) {
 
 // WallTime returns the date that an entry proposed now on this node would get. It follows the virtual clock, and is never before the date
 // of an applied entry.
-// It is not for applications.
 func (n *Node) WallTime() time.Time { return time.UnixMilli(n.replica.Clock.Now().Wall) }
 
 // StatsOf returns the counters of one topic as this node has applied them.

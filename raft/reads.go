@@ -45,7 +45,7 @@ func (n *Node) Query(ctx context.Context, q proto.Query) (proto.Answer, error) {
 	}
 }
 
-// LocalKeys returns this node's copy of the Valkey keys. It is for package compat.
+// LocalKeys returns this node's copy of the Valkey keys.
 func (n *Node) LocalKeys() keyread.Replica { return n.replica }
 
 // connTo returns the current connection for forwarding requests to a node. It does not wait for one, because an unreachable leader is soon

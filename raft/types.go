@@ -79,7 +79,6 @@ type Config struct {
 	// certificate, so PeerTLS may accept them without one. They can reach nothing else.
 	Enrol func(ctx context.Context, conn net.Conn)
 	// Divert has handlers for other protocols on the peer port, by the first four bytes of a connection. See peer.Options.Divert.
-	// It is not for applications.
 	Divert map[string]func(ctx context.Context, conn net.Conn)
 	// HTTPAddr, ValkeyAddr and SentinelAddr are advertised to the other nodes for Status. The node does not listen on them.
 	HTTPAddr, ValkeyAddr, SentinelAddr string

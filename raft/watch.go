@@ -29,8 +29,7 @@ func (n *Node) OnKeys(changed func(keys []string)) {
 	n.OnKeyOrigins(func(keys []string, _ []origin.Command) { changed(keys) })
 }
 
-// OnKeyOrigins is OnKeys with the command behind each change, and replaces its function. It is for
-// package compat.
+// OnKeyOrigins is OnKeys with the command behind each change, and replaces its function.
 func (n *Node) OnKeyOrigins(changed func(keys []string, by []origin.Command)) {
 	n.replica.Watches.OnKeys(changed)
 }

@@ -13,7 +13,6 @@ import (
 // Scrub reads the durable part of every segment in use from the disk and verifies its checksums. pace is called with the size of each read,
 // and its error ends the scrub. The first damage is returned as a *CorruptionError. Unlike damage found by a read, it does not make the log
 // refuse writes, so the caller can still free the segment with Rotate and a truncation.
-// It is not for applications.
 func (w *WAL) Scrub(pace func(bytes int) error) error {
 	w.mu.Lock()
 	segs := slices.Clone(w.segs)
@@ -95,7 +94,6 @@ func (noVisitor) batch(*batchHeader) error { return nil }
 func (noVisitor) record(*scannedRecord) error { return nil }
 
 // Rotate starts a new segment. Truncating all entries that were appended before then frees every earlier segment.
-// It is not for applications.
 func (w *WAL) Rotate() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -22,7 +22,6 @@ contents:
   - {src: deploy/grafana/*.json, dst: /usr/share/tercet/grafana/, file_info: {mode: 0644}}
   - {src: docs/*.md, dst: /usr/share/doc/tercet/, file_info: {mode: 0644}}
   - {src: docs/development/*.md, dst: /usr/share/doc/tercet/development/, file_info: {mode: 0644}}
-  - {src: engine/feature/DESIGN.md, dst: /usr/share/doc/tercet/feature-levels.md, file_info: {mode: 0644}}
   - {src: LICENSE, dst: /usr/share/doc/tercet/copyright, file_info: {mode: 0644}}
 scripts:
   preinstall: deploy/package/preinstall.sh

@@ -2,7 +2,7 @@
 //
 // A cluster's level is replicated state, raised by a log entry (tercet cluster finalize) once every member supports it.
 // Behaviour that an older node would apply, hash or store differently starts at a new level, so that nodes of two
-// releases agree and a replay repeats the past. DESIGN.md lists what a cluster lacks at each older level.
+// releases agree and a replay repeats the past. DESIGN.md lists the rules of the older levels.
 package feature
 
 const (

@@ -141,7 +141,7 @@ func (k Kind) Level() uint32 {
 	return Kinds[k].level
 }
 
-// Is reports whether commands of the kind may have any of the traits. It is for packages raft and compat.
+// Is reports whether commands of the kind may have any of the traits.
 func (k Kind) Is(some trait.Set) bool { return Kinds[k].traits.Has(some) }
 
 // Stores reports whether an encoded command adds data. It must be well formed and not a transaction.

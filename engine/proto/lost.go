@@ -78,7 +78,6 @@ func (l Lost) All() iter.Seq2[LossReason, uint64] {
 }
 
 // Plus returns the sum of two counts, by reason.
-// It is not for applications.
 func (l Lost) Plus(other Lost) Lost {
 	for why, n := range other.n {
 		l.n[why] += n

@@ -377,7 +377,7 @@ type Effects struct {
 	Keys      []string
 	Topics    bool
 	Documents []string
-	// Origins has the commands behind Keys and Appended. It is for package raft.
+	// Origins has the commands behind Keys and Appended.
 	Origins origin.Changes
 	// Flushed has bit n set if database n was emptied, or changed by a large transaction. Effects.Keys may then omit that database's keys.
 	Flushed uint16
@@ -387,7 +387,7 @@ type Effects struct {
 	InSync bool
 	// Configuration is set when the membership changed.
 	Configuration bool
-	// Messages lists the pub/sub messages that the entry has published. They refer to the entry. It is for package raft.
+	// Messages lists the pub/sub messages that the entry has published. They refer to the entry.
 	Messages []notify.Message
 
 	// Answer is an input and is not reset. It means that this node proposed the entry, so Apply must answer the reads of an Exec.

@@ -21,7 +21,7 @@ import (
 )
 
 // Transaction is a Speculation whose changes of keys are replicated as rows, from feature level 4 on. The leader runs scripts, and commands
-// that exceed a log entry's work budget, in it, outside the engine's lock, and no replica runs them again. It is for package raft.
+// that exceed a log entry's work budget, in it, outside the engine's lock, and no replica runs them again.
 //
 // For each request, call Run and then Add or Skip. Finally call Stage if Large reports true, and then Commands.
 type Transaction struct {

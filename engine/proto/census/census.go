@@ -14,7 +14,7 @@ type Request struct {
 	After  string
 	// Groupless restricts the search to the topics that have no group, not even UnroutedGroup.
 	Groupless bool
-	// Overlap is the only field of an proto.QueryOverlap.
+	// Overlap is the only field of a proto.QueryOverlap.
 	Overlap *Overlap `json:",omitempty"`
 }
 

@@ -23,7 +23,7 @@ type Clock struct {
 	// mono and wall are the machine's clocks unless a test replaces them.
 	mono func() time.Time
 	wall func() time.Time
-	// virtual is set if wall time keeps its lead over real time after an proto.Advance command.
+	// virtual is set if wall time keeps its lead over real time after a proto.Advance command.
 	virtual bool
 
 	mu sync.Mutex

@@ -1,7 +1,5 @@
 // Package logstore adapts one shard of the write-ahead log (package wal) to hashicorp/raft's log store and stable store.
 //
-// This package is part of Tercet's implementation. Applications should use server/client or server/node.
-//
 // A Store implements hraft.LogStore, hraft.MonotonicLogStore and hraft.StableStore. It differs from a plain adapter in when data
 // becomes durable:
 //

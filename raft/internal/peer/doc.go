@@ -1,8 +1,6 @@
 // Package peer connects the nodes of a cluster. Each node has one listener, and each pair of nodes has a few long-lived connections
 // that carry numbered frames.
 //
-// This package is part of Tercet's implementation. Applications should use server/client or server/node.
-//
 // A Mesh is one node's set of connections. It dials every node in its peer table and keeps those connections up (Link), and it accepts
 // the others' connections (Session). Each kind of traffic has its own connection, so that a large message never delays a small one:
 //

@@ -45,7 +45,6 @@ type Options struct {
 	Enrol func(ctx context.Context, conn net.Conn)
 	// Divert has handlers that take over and close each accepted connection that begins with their four bytes, before TLS. They must
 	// authenticate it themselves. ctx ends when the mesh closes.
-	// It is not for applications.
 	Divert map[string]func(ctx context.Context, conn net.Conn)
 	// Admit, if set, is the last check of every handshake, incoming or outgoing. An error refuses the connection with that text. It is
 	// the place to compare certificate names with identities.

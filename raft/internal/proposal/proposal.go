@@ -35,7 +35,7 @@ type Proposal struct {
 	// Command is an encoded engine command. The caller must not change it afterwards.
 	Command []byte
 	Require Require
-	// Wait makes an proto.Receive or proto.BlockingCall that finds nothing wait this long for something to be delivered.
+	// Wait makes a proto.Receive or proto.BlockingCall that finds nothing wait this long for something to be delivered.
 	Wait time.Duration
 	// Stop, when closed, ends a long poll cleanly: Propose returns the delivered messages, or none, as soon as that is certain.
 	// Cancelling the context instead may leave the outcome unknown.
@@ -50,7 +50,7 @@ type Proposal struct {
 	// and may wait. The command has been applied, so Reserve must return once ctx ends: the result is
 	// about to expire. If it returns false, the result is dropped and the outcome is unknown.
 	Reserve func(ctx context.Context, bytes int64) bool
-	// Origin, if set, learns the command's sequence number. It is for package compat.
+	// Origin, if set, learns the command's sequence number.
 	Origin *origin.Client
 }
 

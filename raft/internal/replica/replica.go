@@ -53,7 +53,7 @@ type Config struct {
 	LogEntriesMax uint64
 	// SyncTime is proposal.Env.SyncTime.
 	SyncTime func() time.Duration
-	// Monotonic and Wall read the machine's clocks. With VirtualClock, an proto.Advance command moves the cluster's wall time ahead of
+	// Monotonic and Wall read the machine's clocks. With VirtualClock, a proto.Advance command moves the cluster's wall time ahead of
 	// the machine's for good.
 	Monotonic, Wall func() time.Time
 	VirtualClock    bool

@@ -1,8 +1,6 @@
 // Package transport implements hashicorp/raft's Transport over the connections of package peer. It adds two things that only a
 // transport can do: the response gate and the watermark.
 //
-// This package is part of Tercet's implementation. Applications should use server/client or server/node.
-//
 // The response gate makes it safe for the log store to return before the fsync. A follower sends its response to an append only once
 // the entries are on its disk, and the leader passes that response to Raft only once they are on its own. A commit needs a follower's
 // response, so every copy that counts towards it is durable, and the fsyncs run in parallel.

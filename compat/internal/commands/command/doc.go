@@ -1,8 +1,6 @@
 // Package command is the catalogue of Valkey commands: their names, arity, key positions and ACL categories. The front end uses it to
 // validate requests and answer COMMAND, and package acl to check permissions.
 //
-// This package is part of Tercet's implementation. Applications should use server/client or server/node.
-//
 // Specs lists the commands that Tercet implements. foreign.go names Valkey's other commands, so that ACL rules written for Valkey still
 // parse.
 package command

@@ -9,7 +9,7 @@ import (
 )
 
 // Pairs describes a RESP map as alternating names and values, so that its length need not be counted by hand. A value is a string,
-// an int, an int64, a uint64, a float64, an proto.StreamID, a []string (an array), a Pairs, or a func() that writes the value itself.
+// an int, an int64, a uint64, a float64, a proto.StreamID, a []string (an array), a Pairs, or a func() that writes the value itself.
 type Pairs []any
 
 // Map writes a RESP map from alternating names and values, which have the types that Pairs lists.

@@ -97,7 +97,7 @@ func (f *Fence) block(session proto.IntakeID) {
 	}
 }
 
-// Mark counts a new entry, and prepends an proto.Fence command to its commands while writes are held back for a script, or if client sessions that the
+// Mark counts a new entry, and prepends a proto.Fence command to its commands while writes are held back for a script, or if client sessions that the
 // engine blocked for exceeding its work budget must be unblocked.
 func (f *Fence) Mark(ops []*command.Op) []*command.Op {
 	f.gathered++

@@ -16,7 +16,7 @@ import (
 	"tercet.dev/tercet/raft/internal/proposal/longpoll"
 )
 
-// Func runs the request of an proto.Script command against a speculation, a private overlay of the applied state, and returns its
+// Func runs the request of a proto.Script command against a speculation, a private overlay of the applied state, and returns its
 // reply. Calls do not overlap.
 type Func func(s *engine.Speculation, request []byte) (reply []byte)
 
