@@ -19,10 +19,10 @@ type release struct {
 
 var (
 	first    = release{"0.1.0", feature.Level2}
-	latest   = release{"0.10.0", feature.Level9}
+	latest   = release{"0.11.0", feature.Level9}
 	releases = []release{first, {"0.2.0", feature.Level3}, {"0.3.0", feature.Level4}, {"0.4.0", feature.Level5},
 		{"0.5.0", feature.Level6}, {"0.6.0", feature.Level7}, {"0.7.0", feature.Level8}, {"0.8.0", feature.Level8},
-		{"0.9.0", feature.Level9}, latest}
+		{"0.9.0", feature.Level9}, {"0.10.0", feature.Level9}, latest}
 )
 
 // The files of a release.
