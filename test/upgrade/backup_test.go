@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -79,8 +80,8 @@ func testBackupRestores(t *testing.T, r release) {
 	n.StartWith()
 	c.WaitInSync(c.Zones()...)
 	s, datasets := connect(t, n), r.datasets(t)
-	if level := featureLevel(s); level != r.level {
-		t.Errorf("feature level %d after the restore, want %d", level, r.level)
+	if level, want := featureLevel(s), max(r.level, feature.Level9); level != want {
+		t.Errorf("feature level %d after the restore, want %d", level, want)
 	}
 	for _, d := range datasets {
 		d.compare(s)
