@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"testing"
 )
 
 // archive packs a directory with its hard links. It needs GNU tar.
@@ -51,4 +52,32 @@ func extract(file, dir string) error {
 			return err
 		}
 	}
+}
+
+// recordedFile is the file of an archive that has what the release reported.
+const recordedFile = "recorded.json"
+
+// pack archives a directory together with what the release reported about it.
+func pack(t *testing.T, file, dir string, recorded any) {
+	t.Helper()
+	if err := os.WriteFile(filepath.Join(dir, recordedFile), encode(t, recorded), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), archive(dir, file)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// unpack is the inverse of pack.
+func unpack[T any](t *testing.T, file, dir string) T {
+	t.Helper()
+	if err := extract(file, dir); err != nil {
+		t.Fatal(err)
+	}
+	recorded := filepath.Join(dir, recordedFile)
+	data, err := os.ReadFile(recorded)
+	if err := errors.Join(err, os.Remove(recorded)); err != nil {
+		t.Fatal(err)
+	}
+	return decode[T](t, data)
 }

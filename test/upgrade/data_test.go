@@ -14,11 +14,18 @@ import (
 	"tercet.dev/tercet/test/harness"
 )
 
-var write = flag.Bool("write", false, "write testdata with the binary of the latest release")
+var write = flag.Bool("write", false, "write testdata with the binaries of the releases")
 
-// TestReleasedDataOpens starts the binary under test on a data directory that a release wrote. One dataset is in the
-// checkpoint and one only in the WAL. The directory does not age: cluster time stands still while no node runs, and for
-// key time see setKeyTime.
+// needsWrite skips a generator of testdata unless it was asked for.
+func needsWrite(t *testing.T) {
+	if !*write {
+		t.Skip("needs -write")
+	}
+}
+
+// TestReleasedDataOpens starts the binary under test on a data directory that a release wrote. Its WAL tail may be
+// short: TestReleasedTailReplays has long ones. The directory does not age: cluster time stands still while no node
+// runs, and for key time see setKeyTime.
 func TestReleasedDataOpens(t *testing.T) {
 	t.Parallel()
 	forEachRelease(t, releases, testDataOpens)
@@ -59,9 +66,7 @@ func testDataOpens(t *testing.T, r release) {
 
 // TestWriteTestdata is the generator of testdata.
 func TestWriteTestdata(t *testing.T) {
-	if !*write {
-		t.Skip("needs -write")
-	}
+	needsWrite(t)
 	home := startHome(t, latest)
 	c := latest.start(t, 1, home.flag())
 	n := c.Nodes[0]

@@ -31,6 +31,9 @@ const (
 	backupFile    = "backup.tar.gz"
 	encryptedFile = "backup-encrypted.tar.gz"
 	cleanupFile   = "backup-cleanup.tar.gz"
+	tailFile      = "tail.tar.gz"
+	loadedFile    = "backup-under-load.tar.gz"
+	cellsFile     = "cells.tar.gz"
 	identityFile  = "backup-identity.txt"
 	datasetsFile  = "datasets.json"
 )
