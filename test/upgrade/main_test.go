@@ -1,10 +1,12 @@
 // Package upgrade checks the two compatibility promises against the releases: their stored data opens in full, and
 // none of their commands, flags, routes, fields or metrics disappears.
 //
-// The files in testdata were written by the released binaries. To write those of the latest release again, to add a
-// kind of state:
+// The files in testdata were written by the released binaries, through the tests named TestWrite…. To write those of
+// one release again:
 //
-//	go test -tags integration ./test/upgrade -run TestWriteTestdata -write
+//	go test -tags integration ./test/upgrade -run 'TestWrite(Tail|BackupUnderLoad)/^0.11.0$' -write
+//
+// TestWriteTestdata writes the other files of the latest release, and TestWriteCells the cells of 0.3.0.
 package upgrade
 
 import (
