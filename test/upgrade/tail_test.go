@@ -144,7 +144,10 @@ func TestReleasedTailOpens(t *testing.T) {
 
 // forgetInexact removes from a release's responses what this build reports differently for the same state.
 func forgetInexact(r release, responses map[string]any) {
-	fields := []string{"storedBytes"} // an estimate, which depends on the node's checkpoints
+	fields := []string{
+		"storedBytes",                  // an estimate, which depends on the node's checkpoints
+		"expiresAt", "parkedExpiresAt", // a dead letter's is converted from cluster time, so it moves by the downtime
+	}
 	switch r.level {
 	case feature.Level2: // these included removed and expired messages
 		fields = append(fields, "depth", "ready")
