@@ -1,6 +1,7 @@
 package upgrade
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -57,7 +58,7 @@ func TestReleasedTailReplays(t *testing.T) {
 			if _, got := stateHash(e); got != want {
 				t.Errorf("the state hash at entry %d (level %d) is %s, and was %s", entry.Index, e.Level(), got, want)
 				for j, c := range commandsIn(t, log[i:i+1]) {
-					t.Logf("%T %.100v now gives %v", c, c, results[j].Code)
+					t.Logf("%T now gives %v: %.200s", c, results[j].Code, fmt.Sprintf("%+v", c))
 				}
 				return
 			}
