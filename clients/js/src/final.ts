@@ -3,7 +3,7 @@ const FINAL = Symbol.for("tercet.final");
 
 /**
  * A handler throws this if no retry can help. Its message becomes a dead letter at once.
- * In a group without dead letters, and on an older server, it is an ordinary failure.
+ * In a group without dead letters, it is an ordinary failure.
  */
 export class FinalError extends Error {
   override name = "FinalError";

@@ -93,7 +93,7 @@ declare class BatchError extends Error {
 
 /**
  * A handler throws this if no retry can help. Its message becomes a dead letter at once.
- * In a group without dead letters, and on an older server, it is an ordinary failure.
+ * In a group without dead letters, it is an ordinary failure.
  */
 declare class FinalError extends Error {
     name: string;

@@ -1000,7 +1000,7 @@ function place({ path, line }) {
 const FINAL = Symbol.for("tercet.final");
 /**
  * A handler throws this if no retry can help. Its message becomes a dead letter at once.
- * In a group without dead letters, and on an older server, it is an ordinary failure.
+ * In a group without dead letters, it is an ordinary failure.
  */
 class FinalError extends Error {
     name = "FinalError";

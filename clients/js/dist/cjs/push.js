@@ -493,8 +493,8 @@ async function readTopicSettings(topic) {
         return denied ? body : body.settings;
     if (body.code === "topic_not_found")
         return {};
-    if (denied && [403, 404].includes(response.status))
-        return null; // an older release lacks that route
+    if (response.status === 403)
+        return null;
     throw new Error(`cannot read topic ${topic}: HTTP ${response.status}`);
 }
 

@@ -9,7 +9,7 @@ REASON_BYTES_MAX = 1024
 class FinalError(Exception):
     """Raise this if no retry can help. The message becomes a dead letter at once.
 
-    In a group without dead letters, and on an older server, it is an ordinary failure.
+    In a group without dead letters, it is an ordinary failure.
     """
 
 
