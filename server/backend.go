@@ -7,7 +7,8 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// Backend is what the server needs from a node. *raft.Node implements it.
+// Backend is what the server needs from a node. *raft.Node implements it, and so does the gateway.
+// request.Cluster has what only a cluster can do.
 //
 // Errors are *errs.Error. A result whose code is not errs.OK means that the engine rejected the command. The client gets the same
 // error response in both cases.

@@ -148,8 +148,7 @@ func (b *batch) parseHead(head []byte) *errs.Error {
 	if e := b.times.x.checkDebounce(&p.msg); e != nil {
 		return e
 	}
-	_, e := b.server.checkKey(&p.msg)
-	return e
+	return b.server.checkKey(&p.msg)
 }
 
 // partHeader returns the canonical name of a header that the protocol interprets, and a distinct bit for detecting duplicates. The bit

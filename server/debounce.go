@@ -7,7 +7,6 @@ import (
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/wire"
-	"tercet.dev/tercet/server/wire/cellhttp"
 )
 
 // addDebounceHeaders validates the debounce key and the maximum wait, and appends them to the headers, where the engine reads them.
@@ -38,7 +37,7 @@ func (x *exchange) checkDebounce(m *proto.NewMessage) *errs.Error {
 	if !debounced(*m) {
 		return nil
 	}
-	switch e := x.s.env.NeedLevel(proto.DebounceLevel, wire.HeaderDebounceKey); {
+	switch e := x.NeedCluster(wire.HeaderDebounceKey); {
 	case x.regional.deferring():
 		x.warnOfDebounce("not debounced: a message that is deferred in another region replaces nothing")
 	case e != nil && e.Code == errs.Unsupported:
@@ -55,8 +54,8 @@ func (x *exchange) warnOfCells(messages ...proto.NewMessage) {
 	if !slices.ContainsFunc(messages, debounced) {
 		return
 	}
-	if cells, ok := x.Backend.(cellhttp.Backend); ok {
-		x.warnOfDebounce(cells.DebounceWarning(x.Topic))
+	if x.Cells != nil {
+		x.warnOfDebounce(x.Cells.DebounceWarning(x.Topic))
 	}
 }
 

@@ -2,7 +2,6 @@ package server
 
 import (
 	"strings"
-	"sync/atomic"
 	"testing"
 
 	"tercet.dev/tercet/engine/proto"
@@ -62,18 +61,10 @@ func TestDebounce(t *testing.T) {
 	}
 }
 
-type atLevel struct {
-	Backend
-	level *atomic.Uint32
-}
-
-func (a atLevel) FeatureLevel() uint32 { return a.level.Load() }
-
 func TestDebounceWarnsWhereItHasNoEffect(t *testing.T) {
 	node := newNode(t)
-	cluster := atLevel{node, new(atomic.Uint32)}
 	_, gateway := start(t, Options{Backend: struct{ Backend }{node}})
-	_, upgrading := start(t, Options{Backend: cluster})
+	_, cluster := start(t, Options{Backend: node})
 	check := func(base, warning, state string) {
 		t.Helper()
 		url, batch := base+"/api/v3/topic/t", wire.AppendFrame(wire.AppendFrame(nil, nil, nil), nil, nil)
@@ -87,13 +78,10 @@ func TestDebounceWarnsWhereItHasNoEffect(t *testing.T) {
 				t.Errorf("the warning is %q, want %q", got, warning)
 			}
 		}
-		if s := (manager{t, upgrading}).timeline(id); s.State != state {
+		if s := (manager{t, cluster}).timeline(id); s.State != state {
 			t.Errorf("with the warning %q, the first message is %s", warning, s.State)
 		}
 	}
-	cluster.level.Store(proto.DebounceLevel - 1)
 	check(gateway, "not debounced: the gateway", "delayed")
-	check(upgrading, "tercet cluster finalize", "delayed")
-	cluster.level.Store(proto.DebounceLevel)
-	check(upgrading, "", "replaced")
+	check(cluster, "", "replaced")
 }

@@ -5,10 +5,8 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
-	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -26,11 +24,7 @@ func (x *exchange) warnOfDelays(messages ...proto.NewMessage) {
 		if topic == nil {
 			topic = x.topicSettings()
 		}
-		outlived := m.Delay
-		if b, cluster := x.s.backend.(request.Leveled); cluster && b.FeatureLevel() < feature.Level7 {
-			outlived = 0
-		}
-		if m.Delay >= settings.Retention(topic, m.Retention, outlived) {
+		if m.Delay >= settings.Retention(topic, m.Retention, m.Delay) {
 			lost, delay = lost+1, m.Delay
 		}
 	}
@@ -60,8 +54,8 @@ func (x *exchange) warn(text string) {
 // topicSettings returns the topic's settings as this node has applied them, or the defaults. A warning is not worth a round
 // trip to the leader.
 func (x *exchange) topicSettings() *proto.TopicSettings {
-	if b, ok := x.s.backend.(request.StaleReader); ok {
-		if a, err := b.StaleQuery(proto.Query{Kind: proto.QueryTopic, Topic: x.Topic, Max: 1}); err == nil && len(a.Topics) == 1 {
+	if x.Cluster != nil {
+		if a, err := x.Cluster.StaleQuery(proto.Query{Kind: proto.QueryTopic, Topic: x.Topic, Max: 1}); err == nil && len(a.Topics) == 1 {
 			return &a.Topics[0].Settings
 		}
 	}

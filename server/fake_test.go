@@ -8,6 +8,7 @@ import (
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -61,10 +62,6 @@ func (f *fakeBackend) Query(ctx context.Context, q proto.Query) (proto.Answer, e
 		return f.query(ctx, q)
 	}
 	return proto.Answer{}, nil
-}
-
-func (f *fakeBackend) QueryMember(ctx context.Context, _ string, q proto.Query) (proto.Answer, error) {
-	return f.Query(ctx, q)
 }
 
 func (f *fakeBackend) Secret() []byte { return fakeSecret }
@@ -151,4 +148,20 @@ func TestChangesOnlyWhatDiffers(t *testing.T) {
 	if set, ok := f.commands[0].(*proto.GroupSet); !ok || set.Only != proto.OnlyMaxConcurrency || set.Settings.MaxConcurrency != 5 {
 		t.Errorf("proposed: %+v", f.commands[0])
 	}
+}
+
+// fakeCluster is a fakeBackend that the server takes for a cluster. A method that no test expects panics.
+type fakeCluster struct {
+	*fakeBackend
+	request.Cluster
+}
+
+func clusterOf(f *fakeBackend) fakeCluster { return fakeCluster{fakeBackend: f} }
+
+func (fakeCluster) ClusterID() string                          { return "" }
+func (fakeCluster) Totals() proto.Totals                       { return proto.Totals{} }
+func (fakeCluster) OnAsk(string, func([]byte) ([]byte, error)) {}
+
+func (f fakeCluster) QueryMember(ctx context.Context, _ string, q proto.Query) (proto.Answer, error) {
+	return f.Query(ctx, q)
 }

@@ -46,8 +46,7 @@ func parseHold(h http.Header, m *proto.NewMessage) (*hold, *errs.Error) {
 
 // beginHold checks that the publisher may lease its own message, which needs receive access, and records that lease request in x.
 func (x *exchange) beginHold(h *hold, deployment string) *errs.Error {
-	available, e := x.s.optionalKeys(wire.HeaderHoldGroup)
-	if !available {
+	if e := x.NeedCluster(wire.HeaderHoldGroup); e != nil {
 		return e
 	}
 	if !x.Principal.Allows(Receive, x.Topic) {

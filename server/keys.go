@@ -9,32 +9,19 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// optionalKeys reports whether a message key header, which older releases ignored, takes effect. Until the cluster's upgrade is finalized,
-// the header is still ignored and only counted in a metric, so that upgrading does not break clients that send it.
-func (s *Server) optionalKeys(header string) (available bool, e *errs.Error) {
-	e = s.env.NeedKeys(header)
-	if _, cluster := s.backend.(request.Leveled); cluster && e != nil && e.Code == errs.Unsupported {
-		s.unknown.note(header)
-		return false, nil
+// checkKey rejects a message with a message key or a concurrency key at the gateway.
+func (s *Server) checkKey(m *proto.NewMessage) *errs.Error {
+	if len(m.Headers) == 0 {
+		return nil
 	}
-	return e == nil, e
-}
-
-// checkKey rejects a message with a message key if the backend does not support keys. Until the cluster's upgrade is finalized, it removes
-// a concurrency key from the message instead, and reports that.
-func (s *Server) checkKey(m *proto.NewMessage) (dropped bool, e *errs.Error) {
-	// Header parsing appends the message key and the concurrency key last, so only the last header needs checking.
-	endsWith := func(name string) bool { return len(m.Headers) > 0 && m.Headers[len(m.Headers)-1].Name == name }
-	if endsWith(proto.HeaderConcurrencyKey) {
-		if available, e := s.optionalKeys(wire.HeaderConcurrencyKey); available || e != nil {
-			return false, e
-		}
-		m.Headers, dropped = m.Headers[:len(m.Headers)-1], true
+	// Header parsing appends the keys last, so only the last header needs checking.
+	switch m.Headers[len(m.Headers)-1].Name {
+	case proto.HeaderConcurrencyKey:
+		return s.env.NeedCluster(wire.HeaderConcurrencyKey)
+	case proto.HeaderKey:
+		return s.env.NeedCluster(wire.HeaderKey)
 	}
-	if endsWith(proto.HeaderKey) {
-		e = s.env.NeedKeys(wire.HeaderKey)
-	}
-	return dropped, e
+	return nil
 }
 
 // setKey validates and records the value of wire.HeaderKey, wire.HeaderConcurrencyKey or wire.HeaderDebounceKey.

@@ -4,10 +4,10 @@ import (
 	"encoding/json"
 	"net/http"
 	"strings"
-	"sync/atomic"
 	"testing"
 
-	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -83,66 +83,55 @@ func TestHoldCoalescingAndHandoff(t *testing.T) {
 	}
 }
 
-// unfinalized is a cluster below proto.KeyLevel until done is set.
-type unfinalized struct {
-	Backend
-	done *atomic.Bool
-}
-
-func (u unfinalized) FeatureLevel() uint32 {
-	if u.done.Load() {
-		return proto.KeyLevel
+// keyedRequests sends each request that only a cluster supports, and returns the responses by name.
+func keyedRequests(t *testing.T, base string) map[string]reply {
+	url := base + "/api/v3/topic/t"
+	out := map[string]reply{"a setting": call(t, "PUT", base+"/v1/topics/t/groups/fair", []byte(`{"settings":{"fair":true}}`))}
+	sendMessage(t, base, "t", []byte("x"))
+	held := lease(base, "t", "g", receiveMessages(t, base, "t", "g", wire.MediaMultipart)[0].head["vqs-receipt-handle"])
+	out["a handoff"] = call(t, "PATCH", held, []byte(`{"visibilityTimeoutSeconds":0}`), wire.HeaderHandoff, "1")
+	out["a list of keys"] = call(t, "GET", base+"/v1/topics/t/groups/g/keys", nil)
+	for _, header := range []string{wire.HeaderKey, wire.HeaderConcurrencyKey, wire.HeaderHoldGroup} {
+		out[header] = call(t, "POST", url, []byte("x"), header, "g")
 	}
-	return proto.KeyLevel - 1
+	return out
 }
 
-// The last release ignored the concurrency key, so a sender of it must keep working during an upgrade.
-func TestConcurrencyKeyTakesEffectWhenFinalized(t *testing.T) {
-	cluster := unfinalized{newNode(t), new(atomic.Bool)}
-	s, base := start(t, Options{Backend: cluster})
-	sendTwo := func() string {
-		for range 2 {
-			sendMessage(t, base, "t", []byte("x"), wire.HeaderConcurrencyKey, "k")
+func TestGatewayRefusesKeys(t *testing.T) {
+	_, base := start(t, Options{Backend: struct{ Backend }{newNode(t)}})
+	for name, r := range keyedRequests(t, base) {
+		if r.status != 501 || !strings.Contains(string(r.body), "the gateway does not support") {
+			t.Errorf("%s: %v", name, r)
 		}
-		return bodiesOf(t, base, "t", "g")
 	}
-	if got, counted := sendTwo(), s.unknown.count.Load(); got != "x x" || counted != 2 {
-		t.Errorf("before finalizing: received %q, %d headers counted", got, counted)
-	}
-	cluster.done.Store(true)
-	if got := sendTwo(); got != "x" {
-		t.Errorf("after finalizing: received %q", got)
+	for _, header := range []string{wire.HeaderKey, wire.HeaderConcurrencyKey} {
+		r := call(t, "POST", base+"/api/v3/topic/t/batch", wire.AppendFrame(nil, []byte(header+": k\n"), nil), "Content-Type", wire.MediaBatch)
+		if !strings.Contains(string(r.body), `"code":"unsupported"`) {
+			t.Errorf("a batch with %s: %v", header, r)
+		}
 	}
 }
 
-func TestKeysAreRefusedWhereTheyWouldBeIgnored(t *testing.T) {
-	node := newNode(t)
-	for _, c := range []struct {
-		backend         Backend
-		holds, handoffs int
-		refused         []string
-	}{
-		{struct{ Backend }{node}, 501, 501, []string{wire.HeaderKey, wire.HeaderConcurrencyKey}}, // without a level, like the gateway
-		{unfinalized{node, new(atomic.Bool)}, 201, 200, []string{wire.HeaderKey}},
-	} {
-		_, base := start(t, Options{Backend: c.backend})
-		for _, header := range c.refused {
-			expect(t, call(t, "POST", base+"/api/v3/topic/t", []byte("x"), header, "k"), 501, "unsupported")
-			r := call(t, "POST", base+"/api/v3/topic/t/batch", wire.AppendFrame(nil, []byte(header+": k\n"), nil), "Content-Type", wire.MediaBatch)
-			if !strings.Contains(string(r.body), `"code":"unsupported"`) {
-				t.Errorf("a batch with %s: %v", header, r)
-			}
-		}
-		expect(t, call(t, "PUT", base+"/v1/topics/t/groups/g", []byte(`{"settings":{"fair":true}}`)), 501, "unsupported")
-		if r := call(t, "POST", base+"/api/v3/topic/t", []byte("x"), wire.HeaderHoldGroup, "g"); r.status != c.holds || strings.Contains(string(r.body), `"hold"`) {
-			t.Errorf("a hold: %v", r)
-		}
-		sendMessage(t, base, "t", []byte("x"))
-		held := lease(base, "t", "g", receiveMessages(t, base, "t", "g", wire.MediaMultipart)[0].head["vqs-receipt-handle"])
-		if r := call(t, "PATCH", held, []byte(`{"visibilityTimeoutSeconds":0}`), wire.HeaderHandoff, "1"); r.status != c.handoffs || r.header.Get(wire.HeaderHandoff) != "" {
-			t.Errorf("a handoff: %v", r)
+// atLevel is a node that has applied less of the log than its leader.
+type atLevel struct {
+	*raft.Node
+	level uint32
+}
+
+func (a atLevel) FeatureLevel() uint32 { return a.level }
+
+func TestNodeThatReplaysAnOldLogRefusesNothing(t *testing.T) {
+	_, base := start(t, Options{Backend: atLevel{newNode(t), feature.Oldest - 1}})
+	for name, r := range keyedRequests(t, base) {
+		if r.status/100 != 2 {
+			t.Errorf("%s: %v", name, r)
 		}
 	}
+}
+
+func TestNodeThatHasNotJoinedIsNoGateway(t *testing.T) {
+	_, base := start(t, Options{Backend: atLevel{newNode(t), 0}})
+	expect(t, call(t, "POST", base+"/api/v3/topic/t", []byte("x"), wire.HeaderKey, "k"), 429, "no_leader")
 }
 
 func TestLatin1AndUTF8AreOneKey(t *testing.T) {

@@ -24,10 +24,6 @@ const largeMemory = 2 * limits.PartBytes
 // cleanupTimeout limits aborting an upload or ending unsent leases. If that fails, the upload or lease expires on its own.
 const cleanupTimeout = 5 * time.Second
 
-type partLoader interface {
-	LoadPart(ctx context.Context, d *proto.Delivery, number uint32) ([]byte, error)
-}
-
 // sendLarge stores a message that is too large for one command. It proposes one part at a time, so memory use is independent of the
 // size. prefix is the part of the body that was already read. The message is invisible until the commit, so an earlier failure has no
 // effect.
@@ -236,14 +232,13 @@ func (x *exchange) cleanUp(c proto.Command, require raft.Require, failure string
 
 // largeBody writes a large message's body to w one part at a time, and verifies its size and checksum.
 func (m *messageWriter) largeBody(w io.Writer, d *proto.Delivery) error {
-	parts, ok := m.x.s.backend.(partLoader)
-	if !ok {
+	if m.x.Cluster == nil {
 		return errs.New(errs.Unsupported, "this backend cannot read large messages")
 	}
 	crc, bytes := uint32(0), int64(0)
 	for number := range d.Large.Parts {
 		ctx, cancel := m.x.CommandContext()
-		part, err := parts.LoadPart(ctx, d, number)
+		part, err := m.x.Cluster.LoadPart(ctx, d, number)
 		cancel()
 		if err != nil {
 			m.partsMissing = number == 0 && errs.CodeOf(err) == errs.RequestTimeout

@@ -235,7 +235,7 @@ func TestLargeDurability(t *testing.T) {
 
 // partsBackend answers receives with one large message whose last part is not there.
 type partsBackend struct {
-	*fakeBackend
+	fakeCluster
 	fail error
 }
 
@@ -249,7 +249,7 @@ func (b *partsBackend) LoadPart(_ context.Context, d *proto.Delivery, number uin
 // TestLargeBreaksOff: an answer that cannot be completed must not look complete, in any form.
 func TestLargeBreaksOff(t *testing.T) {
 	for name, fail := range map[string]error{"part missing": errs.Of(errs.MessageNotFound), "wrong checksum": nil} {
-		backend := &partsBackend{&fakeBackend{}, fail}
+		backend := &partsBackend{clusterOf(&fakeBackend{}), fail}
 		backend.propose = func(context.Context, raft.Proposal) (raft.Reply, error) {
 			d := proto.Delivery{ID: proto.MessageID{Index: 1, Kind: proto.KindPlain}, Receipt: proto.Receipt{Topic: 1, Group: 1, Epoch: 1}, Count: 1, PublishedAt: 1,
 				Large: &proto.Large{Upload: 1, Parts: 3, Bytes: 3 * limits.PartBytes, CRC: 1}}
@@ -276,7 +276,7 @@ func TestLargeBreaksOff(t *testing.T) {
 
 // lateBackend has the first parts of a large message, and no more of it in time.
 type lateBackend struct {
-	*fakeBackend
+	fakeCluster
 	has  uint32
 	fail error
 }
@@ -316,7 +316,7 @@ func TestLateIsNoDelivery(t *testing.T) {
 		}
 		var mu sync.Mutex
 		taken := []uint64{}
-		backend := &lateBackend{&fakeBackend{}, c.has, c.fail}
+		backend := &lateBackend{clusterOf(&fakeBackend{}), c.has, c.fail}
 		backend.query = func(context.Context, proto.Query) (proto.Answer, error) {
 			return proto.Answer{Messages: deliveries(0)}, nil
 		}

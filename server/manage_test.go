@@ -439,7 +439,7 @@ func TestVerifyWaitsForFollowers(t *testing.T) {
 		}
 		return proto.Answer{Story: &proto.Story{Bytes: 5, CRC: 1}}, nil
 	}}
-	_, base := start(t, Options{Backend: backend})
+	_, base := start(t, Options{Backend: clusterOf(backend)})
 	id := proto.NewSealer(fakeSecret).MessageID(proto.MessageID{Index: 7})
 	var s wire.Story
 	manager{t, base}.do(200, "GET", "/v1/topics/orders/messages/"+id+"?verify=true", "", &s)

@@ -67,8 +67,8 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 			return nil, err
 		}
 	}
-	if t, ok := s.backend.(totaler); ok {
-		if err := reg.Register(&totalsCollector{backend: t}); err != nil {
+	if s.env.Cluster != nil {
+		if err := reg.Register(&totalsCollector{backend: s.env.Cluster}); err != nil {
 			return nil, err
 		}
 	}
@@ -117,12 +117,10 @@ func (m *metrics) published(zones, n int) {
 	(*p).Add(float64(n))
 }
 
-type totaler interface{ Totals() proto.Totals }
-
 // totalsCollector exports totals over all topics and groups. Each node computes them from its own replica, so one node's series
 // describe the whole cluster. Computing them visits every group, so the result is cached for totalsTTL.
 type totalsCollector struct {
-	backend totaler
+	backend request.Cluster
 
 	mu   sync.Mutex
 	at   time.Time

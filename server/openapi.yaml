@@ -172,8 +172,8 @@ paths:
       operationId: createToken
       summary: Creates a token. The first token turns authentication on.
       description: >-
-        409 if the name is taken. 412 if the first token is not a non-expiring admin token, or for the scopes monitor and region below feature
-        level 3. To rotate a token, create another and then revoke the old one.
+        409 if the name is taken. 412 if the first token is not a non-expiring admin token.
+        To rotate a token, create another and then revoke the old one.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/NewToken"}}}
@@ -690,7 +690,7 @@ components:
         stored: {type: integer, format: int64, description: Visible messages that have neither expired nor been removed.}
         storedBytes: {type: integer, format: int64, description: Approximate size of the visible and delayed messages. Absent if 0 and on a gateway.}
         published: {type: integer, format: int64}
-        publishedBytes: {type: integer, format: int64, description: Size of all messages ever published. Large messages count from feature level 4.}
+        publishedBytes: {type: integer, format: int64, description: Size of all messages ever published.}
         groups: {type: integer}
         delayed: {type: integer, format: int64}
         oldestAt: {type: string, format: date-time}
@@ -717,7 +717,7 @@ components:
         delivered: {type: integer, format: int64}
         redelivered: {type: integer, format: int64}
         acknowledged: {type: integer, format: int64}
-        lost: {type: integer, format: int64, description: "Messages that left the group unacknowledged, counted from feature level 4 on."}
+        lost: {type: integer, format: int64, description: "Messages that left the group unacknowledged."}
         lostByReason:
           type: object
           description: "The nonzero counts of expired, max_deliveries, dead_letter_expired, removed, purged, skipped, dropped, damaged and possibly_expired. The last is an upper bound."

@@ -10,12 +10,20 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tercet.dev/tercet/compat/contact"
+	"tercet.dev/tercet/internal/budget"
+	"tercet.dev/tercet/raft/access"
 	"tercet.dev/tercet/server/auth"
 )
 
 // Options configure a Server. Backend is required; other zero values select defaults.
 type Options struct {
 	Backend Backend
+	// Credentials, if set, distributes changes of the stored tokens to the other nodes.
+	Credentials access.Store
+	// LargeMemory, if set, is the node's budget for large responses.
+	LargeMemory *budget.Pool
+	// NoteReceive, if set, is told what each receive asks for.
+	NoteReceive func(topic, group, deployment string)
 	// Version is shown by /v1/node and the status page if the backend reports none.
 	Version string
 	// Logger receives the server's log; the default discards it.

@@ -93,18 +93,16 @@ func (x *exchange) sendHead() (*sendHead, *errs.Error) {
 	}
 	h := new(sendHead)
 	var e *errs.Error
-	var keyDropped bool
 	if h.require, e = parseDurability(x.R.Header); e != nil {
 		return nil, e
 	}
 	if h.msg, e = parseMessage(x.R.Header, x.s.dropped); e == nil {
-		keyDropped, e = x.s.checkKey(&h.msg)
+		e = x.s.checkKey(&h.msg)
 	}
 	if e == nil {
 		h.hold, e = parseHold(x.R.Header, &h.msg)
 	}
-	// Cache the parsed headers, unless the message key was dropped because of the feature level, which may rise before the next publish.
-	if e == nil && direct && !keyDropped {
+	if e == nil && direct {
 		w.SetMemo(h)
 	}
 	return h, e

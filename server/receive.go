@@ -93,11 +93,6 @@ func parseReceive(h http.Header, byID bool) (d receiveOptions, e *errs.Error) {
 	return d, nil
 }
 
-// A receiveNoter is a backend that remembers what consumers ask for.
-type receiveNoter interface {
-	NoteReceive(topic, group, deployment string)
-}
-
 // receive handles POST /api/v3/topic/{topic}/consumer/{group}.
 func (x *exchange) receive() *errs.Error {
 	d, e := parseReceive(x.R.Header, false)
@@ -107,8 +102,8 @@ func (x *exchange) receive() *errs.Error {
 	if d.visibility == 0 {
 		return x.peek(d, proto.Query{Kind: proto.QueryPeek, Topic: x.Topic, Group: x.Group, Max: int(d.max), Deployment: d.deployment})
 	}
-	if readers, ok := x.s.backend.(receiveNoter); ok {
-		readers.NoteReceive(x.Topic, x.Group, d.deployment)
+	if x.s.noteReceive != nil {
+		x.s.noteReceive(x.Topic, x.Group, d.deployment)
 	}
 	receive := proto.Receive{
 		Topic: x.Topic, Group: x.Group, Max: int(d.max), Visibility: time.Duration(d.visibility) * time.Second,

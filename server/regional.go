@@ -25,8 +25,6 @@ type regional struct {
 	id string
 	// uncertain is set if another region may have stored the messages.
 	uncertain bool
-	// hasOrigins is set if this cluster's feature level knows limits.OriginHeader.
-	hasOrigins bool
 
 	// home is set if the messages' home region is unavailable and they are stored in this region's outbox topic for it. It is then that
 	// home region, and otherwise nil.
@@ -75,12 +73,12 @@ func (r *regional) prepare(m proto.NewMessage, index int, size int64, head []byt
 	if m.Key == "" {
 		m.Key = origin
 	}
-	if r.topic != nil { // an older neighbour sends none
+	if r.topic != nil { // a message that an older release has deferred has none
 		if origin = r.header(head, forward.HeaderOrigin); len(origin) > limits.IdempotencyKeyBytesMax {
 			return m, errs.New(errs.InvalidHeader, "%s has more than %d bytes", forward.HeaderOrigin, limits.IdempotencyKeyBytesMax)
 		}
 	}
-	if origin != "" && (r.home != nil || r.hasOrigins) {
+	if origin != "" {
 		m.Headers = append(slices.Clip(m.Headers), proto.Header{Name: limits.OriginHeader, Value: origin})
 	}
 	switch {

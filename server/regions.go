@@ -12,7 +12,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -21,7 +20,6 @@ import (
 	"tercet.dev/tercet/server/internal/httpconn"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
-	"tercet.dev/tercet/server/wire/cellhttp"
 	"tercet.dev/tercet/server/wire/forward"
 )
 
@@ -267,8 +265,8 @@ func (x *exchange) handOver() *errs.Error {
 	if e != nil {
 		return e
 	}
-	if cells, ok := x.Backend.(cellhttp.Backend); ok && x.R.Header[forward.HeaderPublishID] == nil {
-		x.regional.id = cells.EpochPrefix(x.Topic) + x.regional.id
+	if x.Cells != nil && x.R.Header[forward.HeaderPublishID] == nil {
+		x.regional.id = x.Cells.EpochPrefix(x.Topic) + x.regional.id
 	}
 	p, e := x.outgoing(regions.Local())
 	if e != nil {
@@ -401,5 +399,5 @@ func newRegional(x *exchange) (*regional, *errs.Error) {
 	} else if !request.ValidID(id) {
 		e = errs.New(errs.InvalidHeader, "%s must have 1 to 128 visible characters", forward.HeaderPublishID)
 	}
-	return &regional{x: x, id: id, hasOrigins: x.Backend.Status().Level >= feature.Level5}, e
+	return &regional{x: x, id: id}, e
 }

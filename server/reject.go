@@ -3,15 +3,12 @@ package server
 import (
 	"strconv"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
-// readReject turns a release into a rejection if the request has wire.HeaderReject. Below feature level 9 it stays a
-// release, as on a server that does not know the header.
+// readReject turns a release into a rejection if the request has wire.HeaderReject.
 func (x *exchange) readReject(s *proto.Settle) *errs.Error {
 	n, e := numberHeader(x.R.Header, wire.HeaderReject, 0, 1, 0)
 	if e != nil || n == 0 {
@@ -20,9 +17,7 @@ func (x *exchange) readReject(s *proto.Settle) *errs.Error {
 	if s.Op == proto.HandOff || s.Op == proto.Extend && s.Visibility > 0 {
 		return errs.New(errs.InvalidHeader, `%s needs "release": true, and no %s`, wire.HeaderReject, wire.HeaderHandoff)
 	}
-	if b, cluster := x.Backend.(request.Leveled); !cluster || b.FeatureLevel() >= feature.Level9 {
-		s.Op = proto.Reject
-	}
+	s.Op = proto.Reject
 	return nil
 }
 

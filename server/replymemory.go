@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/internal/request"
 )
@@ -27,11 +26,10 @@ func (x *exchange) deliverWithinBudget(d receiveOptions, fetch func() ([]proto.D
 			size += largeMemory
 		}
 	}
-	owner, ok := x.s.backend.(budget.Owner)
-	if !ok || size <= smallReplyBytes || x.Load.Bytes.Load()+size <= x.Load.BytesMax {
+	if x.s.largeMemory == nil || size <= smallReplyBytes || x.Load.Bytes.Load()+size <= x.Load.BytesMax {
 		return x.deliver(d.format, messages)
 	}
-	account := owner.LargeMemory().NewAccount("HTTP client " + x.R.RemoteAddr)
+	account := x.s.largeMemory.NewAccount("HTTP client " + x.R.RemoteAddr)
 	send := func(messages []proto.Delivery) *errs.Error {
 		account.AddUnread(size)
 		defer account.AddUnread(-size)

@@ -6,20 +6,12 @@ import (
 
 	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 )
 
-type budgetedNode struct {
-	*raft.Node
-	pool *budget.Pool
-}
-
-func (n budgetedNode) LargeMemory() *budget.Pool { return n.pool }
-
 func TestLargeReceiveWaitsForMemoryWithoutALease(t *testing.T) {
 	pool := budget.New(1)
-	s, base := start(t, Options{Backend: budgetedNode{newNode(t), pool}})
+	s, base := start(t, Options{Backend: newNode(t), LargeMemory: pool})
 	sendMessage(t, base, "large", make([]byte, limits.MessageBytesMax))
 	sendMessage(t, base, "small", []byte("x"))
 	other := pool.NewAccount("test")
@@ -42,7 +34,7 @@ func TestLargeReceiveWaitsForMemoryWithoutALease(t *testing.T) {
 
 func TestLargeReceiveByIDWaitsForMemory(t *testing.T) {
 	pool := budget.New(1)
-	s, base := start(t, Options{Backend: budgetedNode{newNode(t), pool}})
+	s, base := start(t, Options{Backend: newNode(t), LargeMemory: pool})
 	id := sendMessage(t, base, "large", make([]byte, limits.MessageBytesMax))
 	other := pool.NewAccount("test")
 	other.Acquire(t.Context(), 2)

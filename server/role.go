@@ -4,19 +4,14 @@ import (
 	"net/http"
 	"sync/atomic"
 
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
-
-// A member is a Backend that is a node of a cluster.
-type member interface {
-	Leading() (term uint64, ok bool)
-	ClusterID() string
-}
 
 // roleHeader sets wire.HeaderRole. It builds a value only when that changes.
 type roleHeader struct {
 	// node is nil for a gateway.
-	node member
+	node request.Cluster
 	last atomic.Pointer[role]
 }
 

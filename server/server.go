@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tercet.dev/tercet/compat/contact"
+	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/internal/httpconn"
@@ -46,6 +47,9 @@ type Server struct {
 	leaderless *atomic.Bool
 	unknown    unknownHeaders
 	role       roleHeader
+	// largeMemory and noteReceive may be nil.
+	largeMemory *budget.Pool
+	noteReceive func(topic, group, deployment string)
 	// debounceWarnings holds the texts that warnOfDebounce has logged.
 	debounceWarnings sync.Map
 	openAPI          func() (openAPI, error)
@@ -81,24 +85,25 @@ func New(o Options) (*Server, error) {
 	}
 	s := &Server{
 		env: request.Env{
-			Backend: o.Backend, Log: o.Logger, Authorizer: o.Authorizer,
+			Backend: o.Backend, Credentials: o.Credentials, Log: o.Logger, Authorizer: o.Authorizer,
 			RequestTimeout: o.Limits.RequestTimeout, TransferGrace: o.Limits.TransferGrace, TransferRate: o.Limits.TransferRate,
 			Load: request.Load{RequestsMax: int64(o.Limits.Requests), WaitsMax: int64(o.Limits.Waits), BytesMax: o.Limits.InflightBytes},
 		},
-		backend:    o.Backend,
-		version:    o.Version,
-		gatherer:   o.Gatherer,
-		authorizer: o.Authorizer,
-		hosts:      map[string]bool{"localhost": true},
-		dropped:    newHeaderSet(o.DropHeaders),
-		largeMax:   limits.LargeMessageBytesMax,
-		spool:      o.Spool,
-		contact:    o.Contact,
-		regions:    o.Regions,
-		leaderless: new(atomic.Bool),
-		unknown:    unknownHeaders{log: o.Logger},
+		backend:     o.Backend,
+		version:     o.Version,
+		gatherer:    o.Gatherer,
+		authorizer:  o.Authorizer,
+		hosts:       map[string]bool{"localhost": true},
+		dropped:     newHeaderSet(o.DropHeaders),
+		largeMax:    limits.LargeMessageBytesMax,
+		spool:       o.Spool,
+		contact:     o.Contact,
+		regions:     o.Regions,
+		largeMemory: o.LargeMemory,
+		noteReceive: o.NoteReceive,
+		leaderless:  new(atomic.Bool),
+		unknown:     unknownHeaders{log: o.Logger},
 	}
-	s.role.node, _ = o.Backend.(member)
 	if s.spool != "" {
 		s.batchBodyMax = s.largeMax
 	}
@@ -124,6 +129,7 @@ func New(o Options) (*Server, error) {
 	}
 	s.env.Drained, s.drain = context.WithCancel(context.Background())
 	s.env.Init()
+	s.role.node = s.env.Cluster
 	s.conns = httpconn.New(httpconn.Config{
 		Handler: s.ServeHTTP, DirectPrefix: topicPrefix, Log: o.Logger, TLS: o.TLS, H2C: o.H2C,
 		Connections: o.Limits.Connections, ConnectionsPerAddr: o.Limits.ConnectionsPerAddr, HeaderBytesMax: headerBytesMax,

@@ -10,7 +10,6 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -261,7 +260,7 @@ func (in visibilityChange) command(x *exchange) (proto.Settle, *errs.Error) {
 	case in.seconds > visibilityMax:
 		// Unlike a shorter release, this one is refused if the message would expire before its redelivery.
 		s.Op = proto.Postpone
-		return s, x.NeedLevel(feature.Level4, "a release for more than an hour")
+		return s, x.NeedCluster("a release for more than an hour")
 	case in.release:
 		s.Op = proto.Release
 	}
@@ -356,7 +355,7 @@ func (x *exchange) readCoverage(s *proto.Settle) *errs.Error {
 		return e
 	}
 	s.Op, s.Coalesced = proto.AcknowledgeCoalesced, uint32(n)
-	return x.NeedKeys(wire.HeaderIfCoalesced)
+	return x.NeedCluster(wire.HeaderIfCoalesced)
 }
 
 // readHandoff turns a visibility change into a handoff, which releases the message without counting a failed delivery. It does so if the
@@ -366,10 +365,13 @@ func (x *exchange) readHandoff(s *proto.Settle) (asked bool, e *errs.Error) {
 	if e != nil || n == 0 {
 		return false, e
 	}
-	if asked, e = x.s.optionalKeys(wire.HeaderHandoff); asked && s.Visibility == 0 {
+	if e := x.NeedCluster(wire.HeaderHandoff); e != nil {
+		return false, e
+	}
+	if s.Visibility == 0 {
 		s.Op, s.Reason = proto.HandOff, ""
 	}
-	return asked, e
+	return true, nil
 }
 
 // handoffOutcome returns the response header value that says whether a handoff (a release that counts no failed delivery) was accepted.

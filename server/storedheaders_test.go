@@ -1,15 +1,11 @@
 package server
 
 import (
-	"encoding/json"
 	"slices"
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -48,27 +44,6 @@ func TestDroppedHeaders(t *testing.T) {
 	for _, bad := range []string{"", "X-A: b", "X A", "X-*-Token", "X-**"} {
 		if _, err := New(Options{Backend: backend, DropHeaders: []string{bad}}); err == nil {
 			t.Errorf("the pattern %q is accepted", bad)
-		}
-	}
-}
-
-// A token with the monitor scope is stored only once no node can be of a release that rejects it.
-func TestMonitorTokenNeedsLevel(t *testing.T) {
-	for level, status := range map[uint32]int{feature.Level3 - 1: 412, feature.Level3: 201} {
-		backend := &fakeBackend{status: raft.Status{Level: level}}
-		_, base := start(t, Options{
-			Backend: backend, Authorizer: authenticator(t, map[string]string{"root": "admin"}, auth.Limits{}),
-			TokenWarning: func() string { return "a port is open" },
-		})
-		create := func(scope string) reply {
-			return call(t, "POST", base+"/v1/tokens", []byte(`{"name":"n","scopes":["publish","`+scope+`"]}`), "Authorization", "Bearer root-secret")
-		}
-		if r := create("receive,monitor:orders"); r.status != status || (backend.last() != nil) != (status == 201) {
-			t.Errorf("level %d: %v, proposed %v", level, r, backend.last())
-		}
-		var created wire.CreatedToken
-		if r := create("receive"); json.Unmarshal(r.body, &created) != nil || created.Warning != "a port is open" {
-			t.Errorf("level %d: %v", level, r)
 		}
 	}
 }

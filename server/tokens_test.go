@@ -27,7 +27,7 @@ func follow(t *testing.T, n *raft.Node) *auth.Authenticator {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
-	wg.Go(func() { a.Follow(ctx, n, hclog.NewNullLogger()) })
+	wg.Go(func() { a.Follow(ctx, n, nil, hclog.NewNullLogger()) })
 	t.Cleanup(func() { cancel(); wg.Wait() })
 	return a
 }

@@ -98,7 +98,7 @@ var (
 	groupDelivered   = prometheus.NewDesc("tercet_group_delivered_total", "Deliveries to the group.", []string{"topic", "group"}, nil)
 	groupRedelivered = prometheus.NewDesc("tercet_group_redelivered_total", "Deliveries to the group that were not the first of their message.", []string{"topic", "group"}, nil)
 	groupAcked       = prometheus.NewDesc("tercet_group_acknowledged_total", "Messages the group acknowledged.", []string{"topic", "group"}, nil)
-	groupLost        = prometheus.NewDesc("tercet_group_lost_total", "Messages that left the group without an acknowledgement, counted from feature level 4 on.", []string{"topic", "group", "reason"}, nil)
+	groupLost        = prometheus.NewDesc("tercet_group_lost_total", "Messages that left the group without an acknowledgement.", []string{"topic", "group", "reason"}, nil)
 	groupParkedUse   = prometheus.NewDesc("tercet_group_parked_undelivered_ratio", "Share of parkedUndeliveredBytesMax that is used, or needed by the backlog that expires within six hours.", []string{"topic", "group"}, nil)
 	groupOldest      = prometheus.NewDesc("tercet_group_oldest_message_timestamp_seconds", "When the oldest message the group has not acknowledged was published; 0 without any.", []string{"topic", "group"}, nil)
 	groupCountMax    = prometheus.NewDesc("tercet_group_deliveries_max", "Highest delivery count of a message that is unacknowledged, or was within the last one to two minutes; 0 without any.", []string{"topic", "group"}, nil)

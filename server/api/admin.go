@@ -185,12 +185,7 @@ func (c *Client) Browse(ctx context.Context, topic string, from uint64, limit in
 
 // Find returns a page of stored messages.
 func (c *Client) Find(ctx context.Context, topic string, o BrowseOptions) (wire.Messages, error) {
-	m, err := get[wire.Messages](ctx, c, withQuery(adminTopic(topic)+"/messages", o.query()))
-	if err == nil && o.Text != "" && m.Searched == nil {
-		// An older release ignores the parameter and lists every message.
-		return wire.Messages{}, errors.New("this node's release cannot search by text; upgrade it")
-	}
-	return m, err
+	return get[wire.Messages](ctx, c, withQuery(adminTopic(topic)+"/messages", o.query()))
 }
 
 func adminTopic(topic string) string { return "/v1/topics/" + url.PathEscape(topic) }

@@ -16,7 +16,7 @@ import (
 	"tercet.dev/tercet/server/wire/cellhttp"
 )
 
-// Cells describes the installation. A single cluster lists no cells, and neither does a release that predates them.
+// Cells describes the installation. A single cluster lists no cells, and neither does the gateway.
 func (c *Client) Cells(ctx context.Context) (wire.Cells, error) {
 	cells, err := get[wire.Cells](ctx, c, "/v1/cells")
 	if e, ok := errors.AsType[*Error](err); ok && e.Status == http.StatusNotFound {

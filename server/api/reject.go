@@ -14,7 +14,7 @@ import (
 var ErrFinal = errors.New("tercet: final error")
 
 // NotRejected says why Reject can report false.
-const NotRejected = "the final error counts as an ordinary failure; it needs a group with park, and feature level 9"
+const NotRejected = "the final error counts as an ordinary failure; it needs a group with park"
 
 type finalError struct{ error }
 

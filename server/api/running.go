@@ -10,7 +10,7 @@ type GroupActivity struct {
 	// State is "stalled" if messages are ready, and none was delivered or acknowledged for a minute.
 	State    string `json:"state"`
 	Inflight int    `json:"inflight"`
-	// OldestRunning is zero if the node found none, and up to release 0.8.0.
+	// OldestRunning is zero if the node found none.
 	OldestRunning struct {
 		MessageID string  `json:"messageId"`
 		Consumer  string  `json:"consumer"`

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -23,6 +22,7 @@ const Table = "tokens"
 
 // Backend is the node interface that Follow uses. *raft.Node implements it.
 type Backend interface {
+	documents.Replica
 	Query(ctx context.Context, q proto.Query) (proto.Answer, error)
 	Watch(kind raft.WatchKind, name string) (<-chan struct{}, func())
 }
@@ -51,8 +51,8 @@ func parseStored(stored access.Credentials) (tokens []Token, unreadable error) {
 }
 
 // Follow keeps the stored tokens in sync with the replicated table until ctx ends. Without a quorum,
-// the last known tokens stay in use.
-func (a *Authenticator) Follow(ctx context.Context, b Backend, log hclog.Logger) {
+// the last known tokens stay in use. store, unless it is nil, keeps them across restarts.
+func (a *Authenticator) Follow(ctx context.Context, b Backend, store access.Store, log hclog.Logger) {
 	changed, cancel := b.Watch(raft.WatchDocuments, Table)
 	defer cancel()
 	t := access.NewTable(access.Source{
@@ -64,13 +64,7 @@ func (a *Authenticator) Follow(ctx context.Context, b Backend, log hclog.Logger)
 			}
 			return current, err
 		},
-		Replica: func() (access.Replica, error) {
-			local, ok := b.(documents.Replica)
-			if !ok {
-				return access.Replica{}, errors.ErrUnsupported
-			}
-			return documents.LocalCredentials(local, Table)
-		},
+		Replica: func() (access.Replica, error) { return documents.LocalCredentials(b, Table) },
 		Install: func(c access.Credentials, loaded bool) {
 			tokens, problem := parseStored(c)
 			if problem = cmp.Or(problem, a.setStored(tokens, loaded)); problem != nil {
@@ -78,7 +72,7 @@ func (a *Authenticator) Follow(ctx context.Context, b Backend, log hclog.Logger)
 			}
 		},
 	})
-	if store, ok := b.(access.Store); ok {
+	if store != nil {
 		store.Persist(t)
 	}
 	a.source.Store(t)

@@ -58,7 +58,7 @@ func TestFollowWhileCatchingUp(t *testing.T) {
 		t.Fatal(err)
 	}
 	var wg sync.WaitGroup
-	wg.Go(func() { a.Follow(ctx, b, hclog.NewNullLogger()) })
+	wg.Go(func() { a.Follow(ctx, b, nil, hclog.NewNullLogger()) })
 	defer wg.Wait()
 	defer cancel()
 	for _, reading := range []error{nil, nil, errs.Of(errs.Overloaded), nil} {

@@ -45,7 +45,7 @@ type Handler func(ctx context.Context, d *Delivery) error
 var ErrFinal = api.ErrFinal
 
 // Final marks a handler's error as final: the message becomes a dead letter at once, with the text of err.
-// In a group without dead letters, and on an older server, it is an ordinary failure. Final(nil) is nil.
+// In a group without dead letters, it is an ordinary failure. Final(nil) is nil.
 func Final(err error) error { return api.Final(err) }
 
 // ConsumeOptions configures [Client.Consume]. The zero value is ready to use.
@@ -58,7 +58,7 @@ type ConsumeOptions struct {
 	// RetryDelay returns how long a message waits for redelivery after its handler failed with err. The default
 	// starts at 1 second and doubles with each attempt, up to 5 minutes.
 	RetryDelay func(d *Delivery, err error) time.Duration
-	// MaxRetryDelay caps the result of RetryDelay. The default is 1 hour. A longer delay needs feature level 4, and is shortened if the
+	// MaxRetryDelay caps the result of RetryDelay. The default is 1 hour. A longer delay is shortened if the
 	// message would expire first.
 	MaxRetryDelay time.Duration
 	// ShutdownTimeout is how long running handlers may continue after the context of Consume ends, before their own contexts are

@@ -28,7 +28,7 @@ func (n *Node) openCells() (err error) {
 		n.linked.Store(n.cells)
 		n.background(n.cells.Run)
 		n.background(func(ctx context.Context) {
-			n.security.Tokens.Follow(ctx, n.cells.Tokens(n.credentials), n.log.Named("auth"))
+			n.security.Tokens.Follow(ctx, n.cells.Tokens(), n.credentials, n.log.Named("auth"))
 		})
 	}
 	return err

@@ -8,8 +8,6 @@ import (
 
 	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/raft/access"
-	"tercet.dev/tercet/server/internal/cell"
-	"tercet.dev/tercet/server/internal/readers"
 )
 
 // largeMemory is the budget for large requests and replies, which both ports share.
@@ -34,16 +32,8 @@ func (m largeMemory) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// httpBackend is the backend of the HTTP port.
-type httpBackend struct {
-	*cell.Router
-	largeMemory
-	access.Store
-	*readers.Table
-}
-
-// The ports find these by type assertion, which fails silently if two embedded types share a method name.
+// The Valkey port finds these by type assertion, which fails silently if two embedded types share a method name.
 var (
-	_, _ access.Store = httpBackend{}, valkeyBackend{}
-	_, _ budget.Owner = httpBackend{}, valkeyBackend{}
+	_ access.Store = valkeyBackend{}
+	_ budget.Owner = valkeyBackend{}
 )

@@ -272,8 +272,9 @@ func (n *Node) serveHTTP(listeners []net.Listener) error {
 	if err != nil {
 		return err
 	}
-	scheduler := schedule.New(n.cells, n.log.Named("schedule"))
-	n.pusher, err = push.New(push.Options{Backend: n.cells.Local(), Region: c.Region, Allow: allow, Version: c.Version,
+	scheduler := schedule.New(n.cells, n.cells.CheckSchedule, n.log.Named("schedule"))
+	n.pusher, err = push.New(push.Options{Backend: n.cells.Local(), Cells: n.cells.Local(),
+		Region: c.Region, Allow: allow, Version: c.Version,
 		Logger: n.log.Named("push"), Registerer: n.registry, Schedules: scheduler.Targets, Rehearsal: n.rehearsal})
 	if err != nil {
 		return err
@@ -285,8 +286,9 @@ func (n *Node) serveHTTP(listeners []net.Listener) error {
 	n.large = newLargeMemory(n.Raft.MemoryBudget())
 	n.registry.MustRegister(scheduler, backup.Metric(n.Raft), n.large)
 	n.http, err = server.New(server.Options{
-		Backend: httpBackend{n.cells, n.large, credentials.Shared{Store: n.credentials, AskCells: n.cells.AskCells}, &n.readers},
-		Spool:   c.Data, Version: c.Version, Logger: n.log.Named("http"), Registerer: n.registry, Gatherer: n.registry,
+		Backend: n.cells, Credentials: credentials.Shared{Store: n.credentials, AskCells: n.cells.AskCells},
+		LargeMemory: n.large.pool, NoteReceive: n.readers.NoteReceive,
+		Spool: c.Data, Version: c.Version, Logger: n.log.Named("http"), Registerer: n.registry, Gatherer: n.registry,
 		PublicHosts: c.PublicHosts, VirtualClock: c.VirtualClock, Contact: server.NewNodeContact(n.cells, c.Contact),
 		Authorizer: n.security.Tokens, TLS: n.security.TLS, DropHeaders: c.Security.DropHeaders, TokenWarning: n.openPortWarning,
 		Regions: n.regions, Limits: n.httpLimits,

@@ -162,8 +162,6 @@ func (o *ValkeyConfig) storeKeyEvents(ctx context.Context, node valkeyBackend) e
 	switch {
 	case err != nil:
 	case len(stored) == 0 && value == "", len(stored) > 0 && string(stored[0].Value) == value:
-	case node.Status().Level < keyevent.Level:
-		err = fmt.Errorf("it needs feature level %d\nhint: start without it, and run tercet cluster finalize", keyevent.Level)
 	default:
 		err = documents.Write(ctx, node, keyevent.Table, keyevent.Parameter, []byte(value))
 	}

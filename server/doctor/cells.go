@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
@@ -224,6 +225,9 @@ func checkCells(f *Facts, report report) string {
 		case own.Detached:
 			report(Failure, fmt.Sprintf("cell %d was restored or recovered, and serves no messages", c.ID),
 				"run "+shell.Code("tercet cell add %s --server FIRST-CELL", own.URL)+"; add the first cell before the others")
+		case !c.Up && own.Facts != nil && own.Cluster.Level != 0 && own.Cluster.Level < feature.Oldest:
+			report(Failure, fmt.Sprintf("cell %d is at feature level %d, so upgraded cells count it as down", c.ID, own.Cluster.Level),
+				"stop all its nodes, upgrade them and start them; see docs/upgrading.md")
 		case c.State == wire.CellJoining:
 			report(Warning, fmt.Sprintf("cell %d is still being added", c.ID), "if this lasts, start all its nodes and repeat `tercet cell add`; a restored first cell also waits until it reaches every other cell")
 		case broken[id] != nil:

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -24,7 +25,12 @@ func TestDiagnoseCells(t *testing.T) {
 		{func(in *Installation) { down(in); in.Cells.Cells[1].State = wire.CellJoining }, "warn cells", "being added"},
 		{func(in *Installation) { in.Cells.Cells[1].Up = false }, "fail cells", "peer ports"},
 		{func(in *Installation) { in.PerCell[1] = CellFacts{Err: errors.New("no route")} }, "warn cells", "no route"},
-		{func(in *Installation) { in.Cells.Cells[1].Level = 5 }, "warn cells", "5 in cell 4"},
+		{func(in *Installation) { in.Cells.Cells[1].Level = 10 }, "warn cells", "10 in cell 4"},
+		{func(in *Installation) {
+			in.Cells.Cells[1].Up = false
+			in.PerCell[1].Cluster.Level = feature.Oldest - 1
+			in.PerCell[1].Nodes[0].LevelMax = feature.Oldest - 1
+		}, "fail cells", "stop all its nodes"},
 		{func(in *Installation) { in.Cells.Cells[1].Nodes[0].Version = "v3" }, "warn cells", "v3 in cell 4"},
 		{func(in *Installation) { in.Notes = []wire.CellNote{{Topic: "t", Reason: "pinned"}} }, "warn balancer", "pinned"},
 		{func(in *Installation) { in.StuckRoutes = []wire.TopicRoute{{Topic: "orders"}} }, "fail routes", "orders"},
@@ -34,7 +40,7 @@ func TestDiagnoseCells(t *testing.T) {
 		f.Installation = new(Installation)
 		for _, id := range []int{0, 4} {
 			in := f.Installation
-			in.Cells.Cells = append(in.Cells.Cells, wire.Cell{ID: id, State: wire.CellActive, Up: true, Level: 4, Nodes: []wire.CellNode{{Version: "v2"}}})
+			in.Cells.Cells = append(in.Cells.Cells, wire.Cell{ID: id, State: wire.CellActive, Up: true, Level: 9, Nodes: []wire.CellNode{{Version: "v2"}}})
 			in.PerCell = append(in.PerCell, CellFacts{Facts: facts(t, "", ""), URL: fmt.Sprint("http://cell", id)})
 		}
 		c.change(f.Installation)

@@ -27,7 +27,7 @@ tercet_port_unauthenticated{port="valkey",bind="loopback"} 0
 func facts(t *testing.T, from, to string) *Facts {
 	t.Helper()
 	now := time.Unix(1800000000, 0)
-	f := &Facts{Time: now, Cluster: wire.Cluster{Leader: "n1", InSync: []string{"a", "b", "c"}, IntendedZones: 3, Level: 3}}
+	f := &Facts{Time: now, Cluster: wire.Cluster{Leader: "n1", InSync: []string{"a", "b", "c"}, IntendedZones: 3, Level: 10}}
 	for _, id := range []string{"n1", "n2", "n3"} {
 		text, types := healthyMetrics, map[string]bool{}
 		if id == "n2" {
@@ -42,7 +42,7 @@ func facts(t *testing.T, from, to string) *Facts {
 		if err != nil {
 			t.Fatal(err)
 		}
-		f.Nodes = append(f.Nodes, Node{ClusterNode: wire.ClusterNode{ID: id, LevelMax: 3}, Metrics: m, Asked: now, Responded: now.Add(time.Millisecond)})
+		f.Nodes = append(f.Nodes, Node{ClusterNode: wire.ClusterNode{ID: id, LevelMax: 10}, Metrics: m, Asked: now, Responded: now.Add(time.Millisecond)})
 	}
 	return f
 }
@@ -98,7 +98,7 @@ func TestDiagnose(t *testing.T) {
 		{from: "1810000000", to: "1800900000\ntercet_tls_certificate_lifetime_seconds 3888000", want: "warn certificates", says: "expires on"},
 		{from: "1810000000", to: "1700000000", want: "fail certificates", says: "expired"},
 		{from: `"v2"`, to: `"v1"`, want: "warn versions", says: "v1 on n2; v2 on n1, n3"},
-		{change: func(f *Facts) { f.Cluster.Level = 2 }, want: "warn versions", says: "cluster finalize"},
+		{change: func(f *Facts) { f.Cluster.Level = 9 }, want: "warn versions", says: "cluster finalize"},
 		{from: `"network"} 0`, to: `"network"} 1`, want: "fail authentication", says: "token create"},
 		{from: `"loopback"} 0`, to: `"loopback"} 1`, want: "warn authentication", says: "--valkey-acl"},
 		{from: `"network"} 0`, to: `"loopback"} 1`},

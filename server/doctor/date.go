@@ -3,8 +3,6 @@ package doctor
 import (
 	"fmt"
 	"time"
-
-	"tercet.dev/tercet/engine/feature"
 )
 
 // setBackWarning is above what the corrections of a working NTP client add up to.
@@ -13,9 +11,6 @@ const setBackWarning = time.Minute
 // checkDate compares the replicated date with the nodes' clocks.
 func checkDate(f *Facts, report report) string {
 	fix := "correct the nodes' clocks if they are behind; if they are right, run `tercet cluster reset-date` on this cluster"
-	if f.Cluster.Level < feature.Level7 {
-		fix += ", after `tercet cluster finalize`"
-	}
 	ofLeader := func(metric string) time.Duration {
 		for n, value := range f.gauges(metric) {
 			if n.ID == f.Cluster.Leader {

@@ -16,7 +16,7 @@ func (f *Facts) gatherDeployments(ctx context.Context, c *api.Client) {
 	if f.SubscriptionsErr != nil { // checkEndpoints reports it
 		return
 	}
-	if all, err := c.Deployments(ctx); !errors.Is(err, errs.Of(errs.NotFound)) {
+	if all, err := c.Deployments(ctx); !errors.Is(err, errs.Of(errs.NotFound)) { // the gateway has none
 		f.Deployments, f.DeploymentsErr = all, err
 	}
 }
@@ -27,7 +27,7 @@ func checkDeployments(f *Facts, report report) string {
 		report(Warning, fmt.Sprintf("deployments were not checked: %v", f.DeploymentsErr), uncheckedFix)
 	}
 	for _, d := range f.Deployments.Deployments {
-		reportDeployment(&d, f.Deployments.Findings != nil, report)
+		reportDeployment(&d, report)
 		general := func(finding wire.Finding) bool { return slices.Contains(f.Deployments.Findings, finding) }
 		reportFindings(slices.DeleteFunc(slices.Clone(d.Findings), general), report)
 	}
@@ -35,23 +35,19 @@ func checkDeployments(f *Facts, report report) string {
 	return ""
 }
 
-// reportDeployment reports a deployment's counts. planned is false for a node of a release without the planner.
-func reportDeployment(d *wire.DeploymentDrain, planned bool, report report) {
+// reportDeployment reports a deployment's counts.
+func reportDeployment(d *wire.DeploymentDrain, report report) {
 	name, left := cmp.Or(d.DeploymentID, "a deployment without a subscription"), wire.DescribeGroups(slices.Concat(d.AllGroups(), d.Unrouted)...)
 	if d.State == wire.DeploymentRetired {
 		name += " is retired and"
 	} else if d.Retiring {
 		name += " is retiring and"
 	}
-	stuck := d.DeploymentID == "" || d.State == wire.DeploymentRetired || len(d.Unrouted) > 0 ||
-		d.Retiring && slices.ContainsFunc(d.Groups, func(g wire.DrainGroup) bool { return g.Parked > 0 })
 	switch {
 	case left == "" && d.State == wire.DeploymentRetiring:
 		report(OK, name+" has nothing left; it retires after 15 minutes without a publish or a push", "")
 	case left == "":
 		report(OK, name+" has nothing left", "")
-	case stuck && !planned:
-		report(Warning, name+" has "+left, "hand them over or subscribe a handler; see docs/rollouts.md")
 	case d.DeploymentID != "":
 		report(OK, name+" has "+left, "")
 	}

@@ -43,16 +43,16 @@ type Facts struct {
 	UnreadIncomplete bool
 	// Subscriptions are all push subscriptions.
 	Subscriptions []wire.Subscription
-	// Deployments is empty from an older release.
+	// Deployments is empty at the gateway.
 	Deployments    wire.Deployments
 	DeploymentsErr error
-	// Scrubs is empty if it could not be read, as from an older release.
+	// Scrubs is empty if it could not be read.
 	Scrubs wire.Scrubs
 	// Regions are the neighbours.
 	Regions wire.Regions
-	// Schedules is empty if they could not be read, as from an older release.
+	// Schedules is empty if they could not be read.
 	Schedules []wire.Schedule
-	// Jobs is empty from an older release, and without a leader.
+	// Jobs is empty at the gateway, and without a leader.
 	Jobs Jobs
 	// Installation is nil for a single cluster. If it is set, it has each cell's own facts, and Nodes are those of all cells.
 	Installation *Installation
@@ -101,7 +101,7 @@ func Gather(ctx context.Context, c *api.Client, stuckAfter time.Duration) (*Fact
 		ask, cancel = context.WithTimeout(ctx, time.Second)
 		defer cancel()
 	}
-	if f.Regions, err = c.Regions(ask); !errors.Is(err, errs.Of(errs.NotFound)) { // an older release has no neighbours
+	if f.Regions, err = c.Regions(ask); !errors.Is(err, errs.Of(errs.NotFound)) { // the gateway has no neighbours
 		f.RegionsErr = err
 	}
 	if cluster.Leader == "" {
@@ -154,7 +154,7 @@ func scrapeMember(ctx context.Context, c *api.Client, member wire.ClusterNode, c
 			if other := n.Metrics.label("tercet_cell_info", "cell"); cell != "" && other != "" && other != cell {
 				id += " of cell " + other // node IDs are unique only within a cell
 			}
-			if id == member.ID || id == "" && i == 0 { // older releases do not export their ID
+			if id == member.ID || id == "" && i == 0 { // the gateway exports no ID
 				return n
 			}
 			err = fmt.Errorf("node %s responds at %s", id, base)

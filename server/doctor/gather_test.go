@@ -18,7 +18,7 @@ func TestDeletedGroupHidesNoOther(t *testing.T) {
 	mux := http.NewServeMux()
 	for path, document := range map[string]any{
 		"/v1/topics":                wire.Topics{Topics: []wire.Topic{{Name: "t", Groups: 2}}},
-		"/v1/topics/t/groups":       wire.Groups{Groups: []wire.Group{old("deleted"), old("stuck")}},
+		"/v1/groups":                wire.Groups{Groups: []wire.Group{old("deleted"), old("stuck")}},
 		"/v1/topics/t/groups/stuck": old("stuck"),
 	} {
 		mux.HandleFunc(path, func(w http.ResponseWriter, _ *http.Request) { json.NewEncoder(w).Encode(document) })

@@ -3,8 +3,6 @@ package doctor
 import (
 	"cmp"
 	"context"
-	"errors"
-	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -41,11 +39,6 @@ func (f *Facts) gatherGroups(ctx context.Context, c *api.Client, cutoff time.Tim
 		}
 	}
 	err := eachGroup(func(after string) (wire.Groups, error) { return c.AllGroups(ctx, after, pageSize) }, examine)
-	// Up to 0.5.0, a node lacks the route and a leader the query.
-	if e, ok := errors.AsType[*api.Error](err); ok && slices.Contains([]int{http.StatusNotFound, http.StatusBadRequest}, e.Status) {
-		f.LossyGroups, f.ParkedGroups, f.UnparkedGroups, old = nil, nil, nil, nil
-		err = eachGroupByTopic(ctx, c, examine)
-	}
 	if len(old) == 0 {
 		return err
 	}
@@ -74,19 +67,6 @@ func (f *Facts) gatherRates(ctx context.Context, c *api.Client, groups []wire.Gr
 		})
 	}
 	return workers.Wait()
-}
-
-// eachGroupByTopic makes a request for each topic that has groups, and calls visit concurrently.
-func eachGroupByTopic(ctx context.Context, c *api.Client, visit func(wire.Group)) error {
-	workers, ctx := errgroup.WithContext(ctx)
-	workers.SetLimit(concurrentRequests)
-	err := eachTopic(ctx, c, func(t wire.Topic) {
-		if t.Groups > 0 {
-			list := func(after string) (wire.Groups, error) { return c.Groups(ctx, t.Name, after, pageSize) }
-			workers.Go(func() error { return unlessDeleted(eachGroup(list, visit)) })
-		}
-	})
-	return cmp.Or(workers.Wait(), err)
 }
 
 func eachGroup(list func(after string) (wire.Groups, error), visit func(wire.Group)) error {

@@ -24,7 +24,7 @@ type Jobs struct {
 
 func (f *Facts) gatherJobs(ctx context.Context, c *api.Client, stuckAfter time.Duration) {
 	queues, err := c.JobQueues(ctx, nil, "", oldJobQueuesMax+1)
-	if !errors.Is(err, errs.Of(errs.NotFound)) { // an older release does not know them
+	if !errors.Is(err, errs.Of(errs.NotFound)) { // the gateway has none
 		f.Jobs = Jobs{queues, stuckAfter, err}
 	}
 }

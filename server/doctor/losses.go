@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/server/wire"
@@ -31,10 +30,7 @@ var lossFixes = map[string]string{
 }
 
 func checkLosses(f *Facts, report report) string {
-	switch {
-	case f.Cluster.Level < feature.Level4:
-		return fmt.Sprintf("not counted below feature level %d", feature.Level4)
-	case f.GroupsErr != nil && len(f.LossyGroups) == 0:
+	if f.GroupsErr != nil && len(f.LossyGroups) == 0 {
 		return "not checked" // checkGroups reports why
 	}
 	slices.SortFunc(f.LossyGroups, func(a, b wire.Group) int { return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Name, b.Name)) })

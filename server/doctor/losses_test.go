@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/raft"
@@ -36,7 +35,6 @@ func groupsAfter(t *testing.T, commands ...proto.Command) *Facts {
 		}
 	}
 	f := &Facts{Time: time.Now()}
-	f.Cluster.Level = feature.Level4
 	if err := f.gatherGroups(t.Context(), c, f.Time.Add(-time.Hour)); err != nil {
 		t.Fatal(err)
 	}

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/census"
 	"tercet.dev/tercet/internal/errs"
@@ -85,7 +84,7 @@ func (d *Dispatcher) serveApplication(call *server.Call) (int, any, error) {
 	if err := call.Decode(&m); err != nil {
 		return 0, nil, err
 	}
-	if err := cmp.Or(checkApplication(&m), d.needLevel(feature.Level7, "an application's record")); err != nil {
+	if err := checkApplication(&m); err != nil {
 		return 0, nil, err
 	}
 	for _, deployment := range m.Deployments {
@@ -202,5 +201,5 @@ func (d *Dispatcher) reconcileEverywhere(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	_, _ = d.backend.AskLeader(ctx, reconcileSubject, nil)
-	_, _ = d.cells().AskOtherLeaders(ctx, reconcileSubject, nil)
+	_, _ = d.cells.AskOtherLeaders(ctx, reconcileSubject, nil)
 }

@@ -6,7 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
@@ -15,26 +14,14 @@ import (
 )
 
 const (
-	// batchSizeMax bounds a subscription's batchSize, and batchLevel is the feature level from which every leader honours it.
+	// batchSizeMax bounds a subscription's batchSize.
 	batchSizeMax = 100
-	batchLevel   = feature.Level3
 	// aloneFrom is the delivery count from which a message is sent in its own request, so that a poison message does not keep failing whole
 	// batches.
 	aloneFrom = 3
 	// budgetPoll is how often a batch checks whether its bodies fit the memory budget.
 	budgetPoll = 20 * time.Millisecond
 )
-
-// checkBatchLevel rejects a batched subscription below the feature level batchLevel, where an older leader would push its messages one by
-// one.
-func (d *Dispatcher) checkBatchLevel(s *Subscription) error {
-	level := d.backend.Status().Level
-	if s.BatchSize == 0 || level >= batchLevel {
-		return nil
-	}
-	return errs.New(errs.Precondition, "batchSize needs feature level %d, and the cluster is at level %d", batchLevel, level).
-		WithHint("upgrade every node, then run tercet cluster finalize")
-}
 
 // startBatches divides the messages of a receive into requests and starts them.
 func (l *topicWorker) startBatches(ds []proto.Delivery, bare bool, granted time.Time) {
@@ -107,7 +94,7 @@ func (b *batch) run(granted time.Time) {
 	if loaded := b.load(budget); !loaded || !valid() || !b.route() {
 		takeBack := proto.Settle{Op: proto.TakeBack}
 		if !loaded && b.worker.ctx.Err() == nil {
-			takeBack = b.d.afterFailedLoad()
+			takeBack = afterFailedLoad
 		}
 		b.ticket.cancel()
 		b.settle(takeBack, receiptsOf(b.messages))
@@ -347,7 +334,7 @@ func (b *batch) finish(results map[string]result, a outcome) {
 		if r.acknowledged {
 			b.acknowledge(receipts)
 		} else {
-			b.settle(b.d.failure(r.delay, r.reason, r.final), receipts)
+			b.settle(failure(r.delay, r.reason, r.final), receipts)
 		}
 	}
 }

@@ -10,7 +10,6 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/internal/request"
 )
 
 // A run of poison messages looks like an outage: every request fails or hangs. Probes use the oldest message, so they would keep confirming
@@ -194,12 +193,7 @@ func (d *Dispatcher) workersOf(f *runner) []*topicWorker {
 // subscription may have thousands of workers.
 func (l *topicWorker) peek(kind proto.QueryKind) (proto.Answer, error) {
 	q := proto.Query{Kind: kind, Topic: l.topic, Group: l.runner.sub.Group, Deployment: l.runner.sub.Deployment}
-	if b, ok := l.d.backend.(request.StaleReader); ok {
-		return b.StaleQuery(q)
-	}
-	ctx, cancel := context.WithTimeout(l.ctx, askTimeout)
-	defer cancel()
-	return l.d.backend.Query(ctx, q)
+	return l.d.backend.StaleQuery(q)
 }
 
 // canaryState is an endpoint's state for test pushes (canaries), guarded by the endpoint's mutex.

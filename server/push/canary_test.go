@@ -14,7 +14,6 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
@@ -140,6 +139,12 @@ func (q *memoryQueue) Query(_ context.Context, query proto.Query) (a proto.Answe
 	return a, nil
 }
 
+func (q *memoryQueue) Leading() (term uint64, ok bool) { return 1, true }
+
+func (q *memoryQueue) StaleQuery(query proto.Query) (proto.Answer, error) {
+	return q.Query(context.Background(), query)
+}
+
 // simulation runs one subscription against a memoryQueue. Its endpoint serves "good", fails "503" and hangs on "hang".
 type simulation struct {
 	*memoryQueue
@@ -164,7 +169,8 @@ func (s *simulation) RoundTrip(r *http.Request) (*http.Response, error) {
 func simulate(t *testing.T) *simulation {
 	s := &simulation{memoryQueue: &memoryQueue{leasedAt: map[uint64]time.Time{}, extendedAt: map[uint64]time.Time{},
 		taken: map[uint64]bool{}, changed: make(chan struct{})}, requests: make(chan string, 10_000)}
-	s.d = &Dispatcher{backend: s.memoryQueue, log: hclog.NewNullLogger(), pool: pool{free: poolMax}, runners: map[string]*runner{}, stuckAfter: canaryGap}
+	s.d = &Dispatcher{backend: s.memoryQueue, cells: singleCell{s.memoryQueue},
+		log: hclog.NewNullLogger(), pool: pool{free: poolMax}, runners: map[string]*runner{}, stuckAfter: canaryGap}
 	d := s.d
 	d.life, d.end = context.WithCancel(context.Background())
 	d.sealer.Store(proto.NewSealer(make([]byte, 32)))
@@ -272,5 +278,3 @@ func TestBlockedByLimit(t *testing.T) {
 		}
 	})
 }
-
-func (q *memoryQueue) Status() raft.Status { return raft.Status{Level: feature.Max} }

@@ -13,9 +13,9 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// cellBackend is an optional interface of a Backend whose cluster can be one of several cells. The Backend's own methods then work on this
+// Cells is what a cluster can do as one of several cells. The Backend's own methods then work on this
 // cell alone, and WatchTopics also signals changes of routes.
-type cellBackend interface {
+type Cells interface {
 	// Holds reports whether this cell takes or stores messages of a topic. IsHome is true in exactly one such cell.
 	Holds(topic string) bool
 	IsHome(topic string) bool
@@ -36,16 +36,7 @@ type cellBackend interface {
 	OtherNodes() []raft.NodeStatus
 }
 
-func cellsOf(b Backend) cellBackend {
-	if c, ok := b.(cellBackend); ok {
-		return c
-	}
-	return singleCell{b}
-}
-
-func (d *Dispatcher) cells() cellBackend { return cellsOf(d.backend) }
-
-// singleCell is the cellBackend of a Backend that knows no cells.
+// singleCell is the Cells of a Backend that knows no cells.
 type singleCell struct{ backend Backend }
 
 func (singleCell) Holds(string) bool             { return true }
@@ -70,14 +61,19 @@ func (singleCell) CheckGroup(context.Context, string, string, *proto.GroupSettin
 func (singleCell) CreateGroups(context.Context, string, string, bool) error { return nil }
 
 // allCells is a Backend whose commands and queries cover all cells.
-type allCells struct{ Backend }
+type allCells struct {
+	Backend
+	cells Cells
+}
+
+func (d *Dispatcher) allCells() Backend { return allCells{d.backend, d.cells} }
 
 func (b allCells) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
-	return cellsOf(b.Backend).ProposeAll(ctx, p)
+	return b.cells.ProposeAll(ctx, p)
 }
 
 func (b allCells) Query(ctx context.Context, q proto.Query) (proto.Answer, error) {
-	return cellsOf(b.Backend).QueryAll(ctx, q)
+	return b.cells.QueryAll(ctx, q)
 }
 
 // checkGroups refuses a subscription whose order or limits per key cannot hold in one of its topics.
@@ -86,7 +82,7 @@ func (d *Dispatcher) checkGroups(ctx context.Context, s *Subscription) error {
 	if !byKey {
 		return nil
 	}
-	names, err := matches(ctx, allCells{d.backend}, s.Topic)
+	names, err := matches(ctx, d.allCells(), s.Topic)
 	if err != nil {
 		return err
 	}
@@ -101,7 +97,7 @@ func (d *Dispatcher) checkGroups(ctx context.Context, s *Subscription) error {
 		}
 	}
 	return concurrently(ctx, names, func(ctx context.Context, topic string) error {
-		return d.cells().CheckGroup(ctx, topic, s.Group, &asked)
+		return d.cells.CheckGroup(ctx, topic, s.Group, &asked)
 	})
 }
 
@@ -125,7 +121,7 @@ func (d *Dispatcher) configureOthers(ctx context.Context, sub *Subscription, at 
 	defer cancel()
 	question, err := json.Marshal(configureRequest{settings.Subscription(sub), at})
 	if err == nil {
-		_, err = d.cells().AskOtherLeaders(ctx, configureSubject, question)
+		_, err = d.cells.AskOtherLeaders(ctx, configureSubject, question)
 	}
 	if err != nil {
 		d.log.Warn("cannot configure a subscription's groups in every cell now", "subscription", sub.ID, "error", err)

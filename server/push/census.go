@@ -57,7 +57,7 @@ func (d *Dispatcher) census(ctx context.Context, search bool, deployments ...str
 		return all, err
 	}
 	question, _ := json.Marshal(r)
-	answers, err := d.cells().AskOtherLeaders(ctx, censusSubject, question)
+	answers, err := d.cells.AskOtherLeaders(ctx, censusSubject, question)
 	for _, answer := range answers {
 		var page census.Page
 		err = cmp.Or(err, json.Unmarshal(answer, &page))

@@ -1,14 +1,9 @@
 package push
 
-import "time"
-
 // changeTime returns the ChangedAt of a subscription that replaces old, which may be nil. It is the cluster's date, but after that of old,
 // because cells tell revisions apart by it.
 func (d *Dispatcher) changeTime(old *Subscription) int64 {
-	now := time.Now()
-	if node, ok := d.backend.(interface{ WallTime() time.Time }); ok {
-		now = node.WallTime()
-	}
+	now := d.backend.WallTime()
 	if old == nil {
 		return now.UnixMilli()
 	}

@@ -199,9 +199,8 @@ func TestDeploymentsPinnedClient(t *testing.T) {
 }
 
 // A worker whose plan is older than the last change of subscriptions does not undo it.
-func TestLaneWithOutdatedPlan(t *testing.T) { atBothLevels(t, testLaneWithOutdatedPlan) }
-
-func testLaneWithOutdatedPlan(t *testing.T, r *rig) {
+func TestLaneWithOutdatedPlan(t *testing.T) {
+	r := newRig(t)
 	e := newEndpointServer(t)
 	r.d.Close() // the test's worker is the only one
 	var revision uint64
@@ -222,9 +221,8 @@ func testLaneWithOutdatedPlan(t *testing.T, r *rig) {
 }
 
 // An exclusion that an interrupted delete has left behind is removed by the next leader, and by the next new subscription.
-func TestLeftoverExclusion(t *testing.T) { atBothLevels(t, testLeftoverExclusion) }
-
-func testLeftoverExclusion(t *testing.T, r *rig) {
+func TestLeftoverExclusion(t *testing.T) {
+	r := newRig(t)
 	rest := newEndpointServer(t)
 	r.d.Close()
 	subscribe := func(deployment string) string {
@@ -243,7 +241,7 @@ func testLeftoverExclusion(t *testing.T, r *rig) {
 		t.Errorf("%v are excluded, want red alone", got)
 	}
 	r.publish("orders", "for red", "Vqs-Deployment-Id", "red")
-	newRigWith(t, r.node, r.d.backend, loopback)
+	newRigOf(t, r.node, loopback)
 	p := rest.next()
 	if string(p.body) != "for red" {
 		t.Errorf("pushed %q", p.body)

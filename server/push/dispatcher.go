@@ -26,6 +26,8 @@ import (
 type Backend interface {
 	Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
 	Query(ctx context.Context, q proto.Query) (proto.Answer, error)
+	// StaleQuery reads this node's own state, without a quorum.
+	StaleQuery(q proto.Query) (proto.Answer, error)
 	// Load reads the payloads of deliveries that were received without payloads (raft.Proposal.Bare).
 	Load(ds []proto.Delivery) error
 	// Leading reports whether this node is the leader and ready to serve, and its term.
@@ -37,6 +39,8 @@ type Backend interface {
 	AskLeader(ctx context.Context, subject string, question []byte) ([]byte, error)
 	Status() raft.Status
 	Secret() []byte
+	// WallTime is the cluster's date.
+	WallTime() time.Time
 }
 
 var _ Backend = (*raft.Node)(nil)
@@ -44,6 +48,8 @@ var _ Backend = (*raft.Node)(nil)
 // Options configure a Dispatcher.
 type Options struct {
 	Backend Backend
+	// Cells is nil for a cluster that cannot be one of several cells.
+	Cells Cells
 	// Region is the ce-vqsregion of pushes (default iad1).
 	Region string
 	// Allow lists non-public networks that may be pushed to, also without TLS.
@@ -80,6 +86,7 @@ const (
 // subscriptions are in the replicated state, and messages in flight are leased. Call Start to run it and Close to stop it.
 type Dispatcher struct {
 	backend Backend
+	cells   Cells
 	catalog catalogCache
 	guard   *Guard
 	log     hclog.Logger
@@ -151,12 +158,16 @@ func New(o Options) (*Dispatcher, error) {
 	if o.BodyBytes <= 0 {
 		o.BodyBytes = bodyBytesDefault
 	}
+	if o.Cells == nil {
+		o.Cells = singleCell{o.Backend}
+	}
 	d := &Dispatcher{
-		backend: o.Backend, log: o.Logger, region: cmp.Or(o.Region, regionDefault), agent: "tercet/" + o.Version, pool: pool{free: poolMax},
+		backend: o.Backend, cells: o.Cells, log: o.Logger,
+		region: cmp.Or(o.Region, regionDefault), agent: "tercet/" + o.Version, pool: pool{free: poolMax},
 		loads: semaphore.NewWeighted(loadsMax), bodies: semaphore.NewWeighted(o.BodyBytes), share: o.BodyBytes / bodyShare,
 		runners: make(map[string]*runner), stuckAfter: canaryGap, schedules: o.Schedules, rehearsal: o.Rehearsal,
 	}
-	nodes := func() []raft.NodeStatus { return slices.Concat(d.backend.Status().Nodes, d.cells().OtherNodes()) }
+	nodes := func() []raft.NodeStatus { return slices.Concat(d.backend.Status().Nodes, d.cells.OtherNodes()) }
 	own := ownAddresses{nodes: nodes, lookup: net.DefaultResolver.LookupNetIP}
 	d.guard = &Guard{Allow: o.Allow, Own: own.has}
 	d.life, d.end = context.WithCancel(context.Background())
@@ -304,12 +315,12 @@ func (d *Dispatcher) reconcile(ctx context.Context, term uint64) error {
 	if err != nil {
 		return err
 	}
-	p := makePlan(subs, known).withRosters(c.records, d.backend.Status().Level).at(revision)
+	p := makePlan(subs, known).withRosters(c.records).at(revision)
 	for id, names := range p.topics {
-		p.topics[id] = slices.DeleteFunc(names, func(topic string) bool { return !d.cells().Holds(topic) })
+		p.topics[id] = slices.DeleteFunc(names, func(topic string) bool { return !d.cells.Holds(topic) })
 	}
 	d.setRunners(subs, p, term)
-	return syncOverrides(ctx, d.backend, p)
+	return d.syncOverrides(ctx, p)
 }
 
 // setRunners starts and stops subscriptions and their per-topic workers to match plan, unless this node no longer leads in term.

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"sync"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/census"
 	"tercet.dev/tercet/engine/settings"
@@ -35,7 +34,7 @@ func (d *Dispatcher) survey(ctx context.Context, wanted func(*Subscription) bool
 }
 
 func (d *Dispatcher) surveyOf(ctx context.Context, subs []*Subscription) (*survey, error) {
-	known, err := matchingTopics(ctx, allCells{d.backend}, subs)
+	known, err := matchingTopics(ctx, d.allCells(), subs)
 	return &survey{d, subs, makePlan(subs, known)}, err
 }
 
@@ -55,7 +54,7 @@ func (v *survey) count(ctx context.Context, deployment string, groups []wire.Dra
 	out := wire.DeploymentDrain{DeploymentID: deployment, Groups: []wire.DrainGroup{}}
 	var mu sync.Mutex
 	err := concurrently(ctx, groups, func(ctx context.Context, g wire.DrainGroup) error {
-		if err := countGroup(ctx, allCells{v.d.backend}, cmp.Or(deployment, settings.Unpinned), &g); err != nil && !missing(err) {
+		if err := countGroup(ctx, v.d.allCells(), cmp.Or(deployment, settings.Unpinned), &g); err != nil && !missing(err) {
 			return err
 		}
 		mu.Lock()
@@ -185,11 +184,7 @@ const abandonedSubject = "push abandoned"
 func (d *Dispatcher) answerAbandoned([]byte) (answer []byte, _ error) {
 	ctx, cancel := context.WithTimeout(d.life, askTimeout)
 	defer cancel()
-	q := proto.Query{Kind: proto.QueryAbandonedGroups}
-	if d.backend.Status().Level < feature.Level7 { // the leader may run release 0.5.0
-		q = proto.Query{Kind: proto.QueryOverriddenGroups, Deployment: "*"}
-	}
-	groups, err := listGroups(ctx, d.backend, q)
+	groups, err := listGroups(ctx, d.backend, proto.Query{Kind: proto.QueryAbandonedGroups})
 	for i := range groups {
 		answer = fmt.Appendf(answer, "%s/%s ", groups[i].Topic, groups[i].Name)
 	}
@@ -202,8 +197,8 @@ func (v *survey) uncovered(ctx context.Context, complete bool) (groups []wire.Dr
 	own, err := v.d.answerAbandoned(nil)
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	answers, missed := v.d.cells().AskOtherLeaders(ctx, abandonedSubject, nil)
-	if complete && v.d.backend.Status().Level >= feature.Level6 { // an older release cannot tell
+	answers, missed := v.d.cells.AskOtherLeaders(ctx, abandonedSubject, nil)
+	if complete {
 		err = cmp.Or(err, missed)
 	}
 	all := maps.Clone(v.plan.settings)
@@ -238,13 +233,11 @@ func (d *Dispatcher) deployments(ctx context.Context, readable func(topic string
 			groups[s.Deployment] = append(groups[s.Deployment], v.groupsOf(s)...)
 		}
 	}
-	if d.backend.Status().Level >= feature.Level5 { // from which the engine knows the pinned deployments
-		uncovered, err := v.uncovered(ctx, false)
-		if err != nil {
-			return out, err
-		}
-		groups[""] = slices.DeleteFunc(uncovered, func(g wire.DrainGroup) bool { return !readable(g.Topic) })
+	uncovered, err := v.uncovered(ctx, false)
+	if err != nil {
+		return out, err
 	}
+	groups[""] = slices.DeleteFunc(uncovered, func(g wire.DrainGroup) bool { return !readable(g.Topic) })
 	usages, err := d.usages(ctx, c)
 	if err != nil {
 		return out, err

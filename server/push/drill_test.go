@@ -682,7 +682,7 @@ func TestDeletedSettings(t *testing.T) {
 	// A client that hangs up in the middle leaves neither a group without the subscription nor its bounds.
 	left := wire.Subscription{Topic: "left", ConsumerGroup: "g", URL: app.URL, MaxDeliveries: n64(3)}
 	ctx, hangUp := context.WithCancel(t.Context())
-	d := &Dispatcher{backend: hangingUp{r.node, hangUp}, guard: &Guard{Allow: loopback}}
+	d := &Dispatcher{backend: hangingUp{r.node, hangUp}, cells: singleCell{r.node}, guard: &Guard{Allow: loopback}}
 	made, created, _, err := d.Create(ctx, &left, false)
 	if err != nil || !created {
 		t.Fatalf("created: %t, %v", created, err)
@@ -715,7 +715,8 @@ func (l losing) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error
 		// The leader may take the settings for those of no subscription, and remove them.
 		now, err := apply(ctx, l.Backend, &proto.Tick{})
 		if err == nil {
-			err = syncOverrides(ctx, l.Backend, &plan{revision: now.Index})
+			leader := &Dispatcher{backend: l.Backend, cells: singleCell{l.Backend}}
+			err = leader.syncOverrides(ctx, &plan{revision: now.Index})
 		}
 		if err != nil {
 			return raft.Reply{}, err
@@ -734,7 +735,7 @@ func TestNotStored(t *testing.T) {
 	w := wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: deadURL(t), Paused: true, MaxDeliveries: n64(3), MaxConcurrency: n64(2), InitialDelaySeconds: n64(60)}
 	check := func(stores bool, want proto.GroupSettings) wire.Subscription {
 		t.Helper()
-		d := &Dispatcher{backend: losing{r.node, stores}, guard: &Guard{Allow: loopback}}
+		d := &Dispatcher{backend: losing{r.node, stores}, cells: singleCell{r.node}, guard: &Guard{Allow: loopback}}
 		out, _, _, err := d.Create(t.Context(), &w, false)
 		if (err == nil) != stores {
 			t.Errorf("created: %v", err)

@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"slices"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
@@ -103,7 +102,7 @@ func (d *Dispatcher) planRedrive(ctx context.Context, step *proto.Parked, first 
 		q.Deployment = settings.Unpinned
 	}
 	seen := map[string]bool{}
-	for more := d.backend.Status().Level >= feature.Level6; more; { // an older leader ignores the query's deployment
+	for more := true; more; {
 		a := read.query(q)
 		for i := range a.Parked {
 			if id := a.Parked[i].Delivery.Deployment; !seen[id] {

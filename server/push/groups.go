@@ -6,17 +6,17 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 )
 
 // A groupChange updates the settings that subscriptions request for one group. The engine stores them as an override, separate from the
-// group's own settings. merged.go has the fallback below feature level 4.
+// group's own settings.
 type groupChange struct {
 	groupKey
-	// before and after are nil for a group with neither subscriptions nor a roster.
+	// before and after are nil for a group with neither subscriptions nor a roster. Releases up to 0.2.0 wrote before into
+	// the group's own settings, and the group's first override takes it out again.
 	before, after *groupSettings
 	// revision is a log index that was already applied when the subscriptions behind this change were read. The engine ignores a change
 	// with a lower revision than the group's last change, so writers need no coordination.
@@ -26,37 +26,27 @@ type groupChange struct {
 	restartDelay bool
 }
 
-func hasOverrides(b Backend) bool { return b.Status().Level >= feature.Level4 }
-
 // apply makes the change, unless the topic is in other cells. An override would create the topic here.
-func (c groupChange) apply(ctx context.Context, b Backend) error {
-	if !cellsOf(b).Holds(c.topic) {
+func (c groupChange) apply(ctx context.Context, d *Dispatcher) error {
+	if !d.cells.Holds(c.topic) {
 		return nil
 	}
-	if !hasOverrides(b) {
-		return c.merge(ctx, b)
-	}
-	override := &proto.GroupOverride{Topic: c.topic, Group: c.group, Revision: c.revision, Settings: c.wanted(b), Merged: c.before.override()}
+	override := &proto.GroupOverride{Topic: c.topic, Group: c.group, Revision: c.revision, Settings: c.wanted(), Merged: c.before.override()}
 	if override.Settings != nil && c.restartDelay && !c.after.shared() {
 		override.Settings.StartDelay = override.Settings.InitialDelay
 	}
-	if _, err := apply(ctx, b, override); !missing(err) {
+	if _, err := apply(ctx, d.backend, override); !missing(err) {
 		return err
 	}
 	return nil
 }
 
-// wanted returns the group's new override, in the form of the cluster's feature level.
-func (c groupChange) wanted(b Backend) *proto.GroupSettings {
+// wanted returns the group's new override, or nil for none.
+func (c groupChange) wanted() *proto.GroupSettings {
 	s := c.after.override()
-	if level := b.Status().Level; s != nil && level >= feature.Level5 {
+	if s != nil {
 		s.Extra = c.after.listed
-		*s = settings.WithRetiring(*s, c.after.retiring && level >= feature.Level6)
-		if level >= feature.Level7 {
-			*s = settings.WithRoster(*s, c.after.roster)
-		} else if len(c.after.claimed) == 0 && !c.after.rest {
-			return nil
-		}
+		*s = settings.WithRoster(settings.WithRetiring(*s, c.after.retiring), c.after.roster)
 	}
 	return s
 }
@@ -78,18 +68,18 @@ func (g *groupSettings) override() *proto.GroupSettings {
 }
 
 // ensure stores the subscriptions' override of the group's settings, but skips the log entry if the group already has that override.
-func (c groupChange) ensure(ctx context.Context, b Backend) error {
-	g, err := groupOf(ctx, b, c.groupKey)
+func (c groupChange) ensure(ctx context.Context, d *Dispatcher) error {
+	g, err := groupOf(ctx, d.backend, c.groupKey)
 	if err != nil {
 		return err
 	}
 	if g != nil && g.Layers != nil {
-		want, have := c.wanted(b), &g.Layers.Override
+		want, have := c.wanted(), &g.Layers.Override
 		if want.Extra == have.Extra && len(settings.Groups.Changed(want, have)) == 0 {
 			return nil
 		}
 	}
-	return c.apply(ctx, b)
+	return c.apply(ctx, d)
 }
 
 // groupOf returns a group, nil if there is none.
@@ -106,27 +96,26 @@ func groupOf(ctx context.Context, b Backend, key groupKey) (*proto.GroupInfo, er
 
 // syncOverrides updates the groups' rosters, and removes the settings of subscriptions that are gone, which
 // an interrupted change can leave behind. The plan must cover all subscriptions.
-func syncOverrides(ctx context.Context, b Backend, p *plan) error {
-	groups, err := listGroups(ctx, b, proto.Query{Kind: proto.QueryOverriddenGroups})
+func (d *Dispatcher) syncOverrides(ctx context.Context, p *plan) error {
+	groups, err := listGroups(ctx, d.backend, proto.Query{Kind: proto.QueryOverriddenGroups})
 	if err != nil {
 		return err
 	}
 	var changes []groupChange
-	rosters := b.Status().Level >= feature.Level7
 	for i := range groups {
 		key, have := groupKey{groups[i].Topic, groups[i].Name}, &cmp.Or(groups[i].Layers, new(proto.SettingsLayers)).Override
 		want := p.of(key)
-		if want == nil || (p.settings[key] == nil) != settings.OnlyRoster(have) || rosters && !want.roster.Equal(settings.RosterOf(have)) {
+		if want == nil || (p.settings[key] == nil) != settings.OnlyRoster(have) || !want.roster.Equal(settings.RosterOf(have)) {
 			changes = append(changes, groupChange{groupKey: key, after: want, revision: p.revision})
 		}
 	}
-	return applyAll(ctx, b, changes)
+	return d.applyAll(ctx, changes)
 }
 
 // listGroups returns all pages of a query for this cell's groups that have or had an override.
 func listGroups(ctx context.Context, b Backend, q proto.Query) (groups []proto.GroupInfo, _ error) {
 	q.Max = pageMax
-	for more := hasOverrides(b); more; {
+	for more := true; more; {
 		a, err := b.Query(ctx, q)
 		if err != nil {
 			return nil, err
@@ -136,8 +125,8 @@ func listGroups(ctx context.Context, b Backend, q proto.Query) (groups []proto.G
 	return groups, nil
 }
 
-func applyAll(ctx context.Context, b Backend, changes []groupChange) error {
-	return concurrently(ctx, changes, func(ctx context.Context, c groupChange) error { return c.apply(ctx, b) })
+func (d *Dispatcher) applyAll(ctx context.Context, changes []groupChange) error {
+	return concurrently(ctx, changes, func(ctx context.Context, c groupChange) error { return c.apply(ctx, d) })
 }
 
 // concurrently runs a function on many items in parallel, because a subscription's pattern may match thousands of topics.

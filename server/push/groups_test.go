@@ -14,27 +14,23 @@ func limitsOf(s proto.GroupSettings) string {
 }
 
 func TestDeletingASubscriptionKeepsTheGroupsOwnSettings(t *testing.T) {
-	atBothLevels(t, func(t *testing.T, r *rig) {
-		expect := func(when, want string) {
-			t.Helper()
-			if got := limitsOf(r.group("orders", "g").Settings); got != want {
-				t.Errorf("%s: %s, want %s", when, got, want)
-			}
+	r := newRig(t)
+	expect := func(when, want string) {
+		t.Helper()
+		if got := limitsOf(r.group("orders", "g").Settings); got != want {
+			t.Errorf("%s: %s, want %s", when, got, want)
 		}
-		s := r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: newEndpointServer(t).URL, MaxDeliveries: new(int64(3)), Park: true})
-		own, left := api.Settings{"maxConcurrency": 9}, "0 deliveries, park false, 9 in flight"
-		if hasOverrides(r.d.backend) {
-			own["maxDeliveries"], own["park"], left = 5, true, "5 deliveries, park true, 9 in flight"
-		}
-		if _, err := r.ChangeGroup(t.Context(), "orders", "g", own); err != nil {
-			t.Fatal(err)
-		}
-		expect("with the subscription", "3 deliveries, park true, 9 in flight")
-		if err := r.d.Delete(t.Context(), s.ID); err != nil {
-			t.Fatal(err)
-		}
-		expect("without it", left)
-	})
+	}
+	s := r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: newEndpointServer(t).URL, MaxDeliveries: new(int64(3)), Park: true})
+	own := api.Settings{"maxConcurrency": 9, "maxDeliveries": 5, "park": true}
+	if _, err := r.ChangeGroup(t.Context(), "orders", "g", own); err != nil {
+		t.Fatal(err)
+	}
+	expect("with the subscription", "3 deliveries, park true, 9 in flight")
+	if err := r.d.Delete(t.Context(), s.ID); err != nil {
+		t.Fatal(err)
+	}
+	expect("without it", "5 deliveries, park true, 9 in flight")
 }
 
 func TestLeaderRemovesTheOverrideOfAnInterruptedDelete(t *testing.T) {

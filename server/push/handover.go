@@ -64,8 +64,8 @@ func (d *Dispatcher) follow(ctx context.Context, c *catalog, m member, left []wi
 	return nil
 }
 
-// serveHandOver gives a pruned deployment's unfinished messages and dead letters to the current one. GET returns only the plan: an
-// older node would ignore a parameter, and hand over.
+// serveHandOver gives a pruned deployment's unfinished messages and dead letters to the current one.
+// GET returns only the plan.
 func (d *Dispatcher) serveHandOver(call *server.Call) (int, any, error) {
 	ctx, id := call.Context(), call.Param("deployment")
 	c, err := load(ctx, d.backend)
@@ -133,7 +133,7 @@ const redriveReserve = 2 * time.Second
 
 // redrive redrives one deployment's dead letters in a group.
 func (d *Dispatcher) redrive(ctx context.Context, g wire.DrainGroup, deployment string, out *wire.HandOverResult) error {
-	b, q := allCells{d.backend}, proto.Query{Kind: proto.QueryParked, Topic: g.Topic, Group: g.ConsumerGroup, Max: pageMax}
+	b, q := d.allCells(), proto.Query{Kind: proto.QueryParked, Topic: g.Topic, Group: g.ConsumerGroup, Max: pageMax}
 	for more := g.Parked > 0; more; more = q.From != 0 {
 		if until, limited := ctx.Deadline(); limited && time.Until(until) < redriveReserve && out.Redriven > 0 {
 			out.More = true

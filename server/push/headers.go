@@ -9,8 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/request"
 )
 
@@ -43,19 +41,6 @@ func (s *Subscription) setHeaders(given map[string]string) error {
 			return fmt.Errorf("the value of %s must be one line of printable ASCII, and not empty", name)
 		}
 		s.Headers[name] = value
-	}
-	return nil
-}
-
-// withoutHeaders matches the versions that push without a subscription's headers, and drop them when they rewrite it.
-var withoutHeaders = regexp.MustCompile(`^v?0\.[1-7]\.`)
-
-// checkHeaderSupport refuses headers during a rolling upgrade from such a version.
-func (s *Subscription) checkHeaderSupport(nodes []raft.NodeStatus) error {
-	for _, n := range nodes {
-		if len(s.Headers) > 0 && withoutHeaders.MatchString(n.Version) {
-			return errs.New(errs.Unsupported, "node %s runs %s, which sends no headers: upgrade all nodes first", n.ID, n.Version)
-		}
 	}
 	return nil
 }

@@ -16,6 +16,7 @@ import (
 // publisher and the subscription would both process the message. It runs on every node, and caches the subscriptions.
 type holdCheck struct {
 	backend Backend
+	cells   Cells
 	catalog catalogCache
 	changed <-chan struct{}
 
@@ -24,10 +25,10 @@ type holdCheck struct {
 	loaded bool
 }
 
-func newHoldCheck(life context.Context, b Backend) *holdCheck {
+func newHoldCheck(life context.Context, b Backend, cells Cells) *holdCheck {
 	changed, cancel := b.Watch(raft.WatchDocuments, Table)
 	context.AfterFunc(life, cancel)
-	return &holdCheck{backend: b, changed: changed}
+	return &holdCheck{backend: b, cells: cells, changed: changed}
 }
 
 // subscriptions returns the cached list, which may be stale. With fresh set, it reads the leader's current list.
@@ -63,7 +64,7 @@ func (h *holdCheck) check(ctx context.Context, topic, group, deployment string) 
 		}
 		// A publisher may lease its message in an existing group that has no push subscription, because such a group's consumers poll.
 		if !subscribed {
-			_, err := cellsOf(h.backend).QueryAll(ctx, proto.Query{Kind: proto.QueryGroup, Topic: topic, Group: group})
+			_, err := h.cells.QueryAll(ctx, proto.Query{Kind: proto.QueryGroup, Topic: topic, Group: group})
 			if !missing(err) {
 				return err
 			}

@@ -4,7 +4,6 @@ import (
 	"slices"
 	"strings"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/server/internal/application"
@@ -17,7 +16,6 @@ type plan struct {
 	// byTopic has the subscriptions of each topic.
 	byTopic map[string][]*Subscription
 	records []*application.Record
-	level   uint32
 	// revision is a log index that was already applied when the subscriptions were read. The engine uses it to ignore group settings from
 	// an older plan.
 	revision uint64
@@ -27,8 +25,7 @@ type plan struct {
 type groupSettings struct {
 	// asked holds the subscriptions' requested settings, combined by the rules of the settings table.
 	asked proto.GroupSettings
-	// listed is asked.Extra with each subscription's own request, which the engine resolves from feature
-	// level 5.
+	// listed is asked.Extra with each subscription's own request, which the engine resolves.
 	listed settings.Extra
 	// claimed lists, sorted, the deployments that have a subscription of their own. rest is set if there is a subscription without a
 	// deployment, which receives the messages of all other deployments.
@@ -109,9 +106,9 @@ func makePlan(subs []*Subscription, known map[string][]string) *plan {
 	return p
 }
 
-// withRosters gives the plan's groups their rosters at a feature level, and returns the plan.
-func (p *plan) withRosters(records []*application.Record, level uint32) *plan {
-	p.records, p.level = records, level
+// withRosters gives the plan's groups their rosters, and returns the plan.
+func (p *plan) withRosters(records []*application.Record) *plan {
+	p.records = records
 	for key, g := range p.settings {
 		g.roster = p.roster(key)
 	}
@@ -124,17 +121,10 @@ func (p *plan) roster(key groupKey) *settings.Roster {
 	if roster == nil {
 		return nil
 	}
-	// The engine sets aside what precedes a group with a partial roster. With Sharing, or without a roster, it also sets aside what the
+	// The engine sets aside what precedes a group with a partial roster. With Sharing, it also sets aside what the
 	// topic's recent senders publish later.
-	switch sharing := p.sharing(key); {
-	case sharing == 0:
-	case p.level >= feature.Level8:
+	if sharing := p.sharing(key); sharing != 0 {
 		roster.Partial, roster.Sharing = true, sharing
-	case p.settings[key] == nil:
-	case len(roster.Standings) == 0:
-		return nil
-	default:
-		roster.Partial = true
 	}
 	return roster
 }

@@ -40,7 +40,7 @@ func attempt[T any](r *planReader, read func(context.Context, Backend) (T, error
 	defer cancel()
 	err := ctx.Err()
 	if err == nil {
-		result, err = read(ctx, allCells{r.d.backend})
+		result, err = read(ctx, r.d.allCells())
 	}
 	if err != nil && !missing(err) {
 		r.err = cmp.Or(r.err, err)

@@ -7,14 +7,12 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -209,10 +207,8 @@ func (p *push) queryLease() (proto.Answer, error) {
 
 // peekLease is queryLease without the quorum check while this node leads. Its state then has every change that it has confirmed.
 func (p *push) peekLease() (proto.Answer, error) {
-	if b, ok := p.d.backend.(request.StaleReader); ok {
-		if _, leading := p.d.backend.Leading(); leading {
-			return b.StaleQuery(p.leaseQuery())
-		}
+	if _, leading := p.d.backend.Leading(); leading {
+		return p.d.backend.StaleQuery(p.leaseQuery())
 	}
 	return p.queryLease()
 }
@@ -225,11 +221,11 @@ func (p *push) leaseQuery() proto.Query {
 // the push moves to its new endpoint, or gives the message back if there is none. The old endpoint may be down, and its queue would drain
 // only by timeouts.
 func (p *push) waitForSlot() bool {
-	for waits := p.worker.ctx; ; {
-		ctx, cancel := context.WithTimeout(waits, p.lease()/3)
+	for {
+		ctx, cancel := context.WithTimeout(p.worker.ctx, p.lease()/3)
 		err := p.ticket.wait(ctx)
 		cancel()
-		if err == nil && (p.worker.ctx.Err() == nil || waits == p.d.life) {
+		if err == nil && p.worker.ctx.Err() == nil {
 			return true
 		}
 		if p.d.life.Err() != nil {
@@ -237,43 +233,20 @@ func (p *push) waitForSlot() bool {
 		}
 		if p.worker.ctx.Err() != nil {
 			next := p.d.successor(p.runner, p.topic)
-			switch {
-			case next != nil:
-				p.ticket.leave()
-				p.worker.count(-1)
-				next.count(1)
-				p.runner, p.ticket, p.worker, waits = next.runner, next.runner.ep.enter(false), next, next.ctx
-			case p.giveBack():
+			if next == nil {
+				// If this fails, the lease expires.
+				_, _ = p.d.change(p.topic, p.runner.sub, p.delivery.Receipt, proto.Settle{Op: proto.TakeBack})
 				return false
-			default:
-				// Returning the message to the group would use up its last allowed delivery, so keep waiting for a concurrency slot. A new
-				// revision of the subscription may take the push over.
-				waits = p.d.life
 			}
+			p.ticket.leave()
+			p.worker.count(-1)
+			next.count(1)
+			p.runner, p.ticket, p.worker = next.runner, next.runner.ep.enter(false), next
 		}
 		if !p.extend() {
 			return false
 		}
 	}
-}
-
-// giveBack returns an unsent message to the group, and reports whether this node is done with it. If the outcome is unknown, the lease
-// expires.
-func (p *push) giveBack() bool {
-	sub, receipt := p.runner.sub, p.delivery.Receipt
-	if code, err := p.d.change(p.topic, sub, receipt, proto.Settle{Op: proto.TakeBack}); err != nil || code != errs.BadRequest {
-		return true
-	}
-	// Below feature level 2 the engine cannot take a lease back, and a release counts as a delivery. So a message on its last allowed
-	// delivery must be pushed, or it would be dropped unseen.
-	ctx, cancel := context.WithTimeout(p.d.life, commandTimeout)
-	defer cancel()
-	g, err := groupOf(ctx, p.d.backend, groupKey{p.topic, sub.Group})
-	if err != nil || g != nil && g.Settings.MaxDeliveries > 0 && p.delivery.Count >= g.Settings.MaxDeliveries {
-		return false
-	}
-	p.release(receipt, 0, "")
-	return true
 }
 
 // load reads the message and decides whether to push its body or only its ID. It returns false if the push cannot proceed.
@@ -289,7 +262,7 @@ func (p *push) load() bool {
 		d.loads.Release(1)
 		if p.delivery = one[0]; err != nil || p.delivery.Gone {
 			if !p.delivery.Gone {
-				p.settle(d.afterFailedLoad())
+				p.settle(afterFailedLoad)
 			}
 			return false
 		}
@@ -313,12 +286,8 @@ func (p *push) route() bool {
 	return p.settle(proto.Settle{Op: proto.Route})
 }
 
-// afterFailedLoad returns the command that gives back messages whose payloads could not be read,
-// without counting a delivery. It pauses first, because the delay is ignored below feature level 5.
-func (d *Dispatcher) afterFailedLoad() proto.Settle {
-	_ = waitUntil(d.life, nil, time.Now().Add(time.Second))
-	return proto.Settle{Op: proto.TakeBack, Visibility: integrity.RedeliveryDelay}
-}
+// afterFailedLoad gives back messages whose payloads could not be read, without counting a delivery.
+var afterFailedLoad = proto.Settle{Op: proto.TakeBack, Visibility: integrity.RedeliveryDelay}
 
 // reserveBudget reserves size bytes in the memory budget for bodies, and reports whether they fit. Each subscription has a limited share, so that a
 // slow endpoint cannot exhaust the budget.
@@ -470,13 +439,13 @@ func (d *Dispatcher) change(topic string, sub *target, receipt proto.Receipt, s 
 
 // release makes a message deliverable again after a delay. It reports false, and does nothing, if the receipt is stale.
 func (p *push) release(receipt proto.Receipt, delay time.Duration, reason string) bool {
-	return p.d.settle(p.topic, p.runner.sub, receipt, p.d.failure(delay, reason, p.final))
+	return p.d.settle(p.topic, p.runner.sub, receipt, failure(delay, reason, p.final))
 }
 
 // failure returns the command that ends a failed delivery.
-func (d *Dispatcher) failure(delay time.Duration, reason string, final bool) proto.Settle {
+func failure(delay time.Duration, reason string, final bool) proto.Settle {
 	s := proto.Settle{Op: proto.Release, Visibility: delay, Reason: reason[:min(len(reason), limits.ReasonBytesMax)]}
-	if final && d.backend.Status().Level >= feature.Level9 {
+	if final {
 		// In a group without park, a longer delay could be refused.
 		s.Op, s.Visibility = proto.Reject, min(delay, limits.VisibilityMax)
 	}

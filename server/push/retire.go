@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -16,11 +15,10 @@ const (
 	retireShare = 50
 )
 
-// retire marks a subscription for deletion once its deployment is drained. It needs a feature level
-// because an older node would not clear the mark when a rollback creates the subscription again.
+// retire marks a subscription for deletion once its deployment is drained.
 func (d *Dispatcher) retire(ctx context.Context, s *Subscription) error {
-	if err := d.needLevel(feature.Level6, "retiring a subscription"); err != nil || s.Retiring {
-		return err
+	if s.Retiring {
+		return nil
 	}
 	next := *s
 	next.Retiring, next.ChangedAt = true, d.changeTime(s)
@@ -52,7 +50,7 @@ func (d *Dispatcher) deleteRetired(ctx context.Context) {
 
 // retiringDeployments is empty except on the first cell's leader.
 func (d *Dispatcher) retiringDeployments() map[string]bool {
-	if !d.cells().IsRoot() {
+	if !d.cells.IsRoot() {
 		return nil
 	}
 	d.mu.Lock()

@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/server/internal/application"
 	"tercet.dev/tercet/server/wire"
 )
@@ -64,7 +63,7 @@ func (r *retirer) pass(ctx context.Context) (next time.Duration, _ error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	term, leads := r.d.backend.Leading()
-	if !leads || !r.d.cells().IsRoot() || !r.needed.Load() {
+	if !leads || !r.d.cells.IsRoot() || !r.needed.Load() {
 		return 0, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
@@ -168,9 +167,6 @@ func (r *retirer) answer([]byte) ([]byte, error) {
 
 // due implements server.Extension.Due.
 func (r *retirer) due(ctx context.Context) (next time.Duration, ok bool) {
-	if r.d.backend.Status().Level < feature.Level7 {
-		return 0, false
-	}
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	answer, err := r.d.backend.AskLeader(ctx, retireSubject, nil)

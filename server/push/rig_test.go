@@ -16,7 +16,6 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -51,26 +50,6 @@ func newRig(t *testing.T) *rig {
 func newRigOf(t *testing.T, node *raft.Node, allow []netip.Prefix) *rig {
 	t.Helper()
 	return newRigWith(t, node, node, allow)
-}
-
-// belowLevelFour makes a dispatcher work as it does in a cluster whose upgrade is not finalized.
-type belowLevelFour struct{ *raft.Node }
-
-func (b belowLevelFour) Status() raft.Status {
-	s := b.Node.Status()
-	s.Level = feature.Level3
-	return s
-}
-
-// atBothLevels runs a test with overrides and with merged settings.
-func atBothLevels(t *testing.T, run func(t *testing.T, r *rig)) {
-	t.Parallel()
-	t.Run("level 4", func(t *testing.T) { run(t, newRig(t)) })
-	t.Run("level 3", func(t *testing.T) {
-		t.Parallel()
-		node := nodetest.Start(t, 1)[0]
-		run(t, newRigWith(t, node, belowLevelFour{node}, loopback))
-	})
 }
 
 func newRigWith(t *testing.T, node *raft.Node, backend Backend, allow []netip.Prefix) *rig {

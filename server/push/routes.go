@@ -78,7 +78,7 @@ func (d *Dispatcher) Extension() server.Extension {
 		route("POST", "/v1/plan", d.servePlan),
 	}
 	return server.Extension{Routes: routes, OpenAPI: openAPI, Busy: d.busy, Due: d.retirer.due,
-		CheckHold: newHoldCheck(d.life, d.backend).check, PlanRedrive: d.planRedrive}
+		CheckHold: newHoldCheck(d.life, d.backend, d.cells).check, PlanRedrive: d.planRedrive}
 }
 
 func (d *Dispatcher) serveCreate(c *server.Call) (int, any, error) {
@@ -303,7 +303,7 @@ func (d *Dispatcher) begun(ctx context.Context) bool {
 
 // busy reports whether the leader of any cell has pushes in progress or about to start.
 func (d *Dispatcher) busy(ctx context.Context) bool {
-	answers, _ := d.cells().AskOtherLeaders(ctx, workSubject, nil)
+	answers, _ := d.cells.AskOtherLeaders(ctx, workSubject, nil)
 	own, _ := d.backend.AskLeader(ctx, workSubject, nil)
 	return slices.ContainsFunc(append(answers, own), func(answer []byte) bool { return len(answer) == 1 && answer[0] == 1 })
 }
@@ -354,7 +354,7 @@ func (d *Dispatcher) fillStates(ctx context.Context, subs []*wire.Subscription) 
 		}
 	}
 	question, _ := json.Marshal(others)
-	answers, _ := d.cells().AskOtherLeaders(ctx, stateSubject, question)
+	answers, _ := d.cells.AskOtherLeaders(ctx, stateSubject, question)
 	for _, answer := range answers {
 		for i, state := range decodeStates(answer, len(subs)) {
 			subs[i].State = mergeStates(subs[i].State, state.State)

@@ -22,12 +22,6 @@ const writeAttempts = 64
 // starting at w.Start, and every later publish will be pushed. With dryRun it only reports what would change.
 func (d *Dispatcher) Create(ctx context.Context, w *wire.Subscription, dryRun bool) (out wire.Subscription, created, changed bool, err error) {
 	s, err := fromWire(w, d.guard)
-	if err == nil {
-		err = d.checkBatchLevel(s)
-	}
-	if err == nil && s.RetryAfterMax > 0 {
-		err = d.needLevel(feature.Level6, "retryAfterMaxSeconds")
-	}
 	if err != nil {
 		return out, false, false, err
 	}
@@ -58,9 +52,6 @@ func (d *Dispatcher) Create(ctx context.Context, w *wire.Subscription, dryRun bo
 				return out, false, false, err
 			}
 		}
-		if err := s.checkHeaderSupport(d.backend.Status().Nodes); err != nil {
-			return out, false, false, err
-		}
 		if err := d.checkPreviews(ctx, s); err != nil {
 			return out, false, false, err
 		}
@@ -79,7 +70,7 @@ func (d *Dispatcher) Create(ctx context.Context, w *wire.Subscription, dryRun bo
 			secret = next.Secrets[0].Text
 		}
 		if w.Start == "end" && old == nil {
-			if err := createGroupsAtEnd(ctx, allCells{d.backend}, s); err != nil {
+			if err := createGroupsAtEnd(ctx, d.allCells(), s); err != nil {
 				return out, false, false, err
 			}
 		}
@@ -97,8 +88,9 @@ func (d *Dispatcher) Create(ctx context.Context, w *wire.Subscription, dryRun bo
 	return out, false, false, errs.New(errs.Conflict, "the subscription is being changed concurrently")
 }
 
+// needLevel returns an error unless the cluster has reached the feature level of a setting.
 func (d *Dispatcher) needLevel(level uint32, what string) error {
-	if d.backend.Status().Level >= level {
+	if max(d.backend.Status().Level, feature.Oldest) >= level { // this node may lag, but no leader serves below Oldest
 		return nil
 	}
 	return errs.New(errs.Unsupported, "%s needs feature level %d: upgrade all nodes, then run tercet cluster finalize", what, level)
@@ -180,13 +172,13 @@ const (
 func (d *Dispatcher) configure(ctx context.Context, sub *Subscription, at stage) error {
 	err := d.configureHere(ctx, sub, at)
 	if err == nil && at == adding {
-		err = d.cells().CreateGroups(ctx, sub.Topic, sub.Group, false)
+		err = d.cells.CreateGroups(ctx, sub.Topic, sub.Group, false)
 	}
 	if err != nil {
 		return err
 	}
 	if missed := d.configureOthers(ctx, sub, at); missed && at == adding {
-		return d.cells().CreateGroups(ctx, sub.Topic, sub.Group, true)
+		return d.cells.CreateGroups(ctx, sub.Topic, sub.Group, true)
 	}
 	return nil
 }
@@ -210,14 +202,14 @@ func (d *Dispatcher) configureHere(ctx context.Context, sub *Subscription, at st
 	if at == adding {
 		before, after = after, before
 	}
-	after.withRosters(c.records, d.backend.Status().Level)
+	after.withRosters(c.records)
 	var changes []groupChange
 	for _, topic := range with.topics[sub.ID] {
 		key := groupKey{topic, sub.Group}
 		changes = append(changes, groupChange{groupKey: key, before: before.settings[key], after: after.of(key), revision: now.Index,
 			restartDelay: at != removed && sub.InitialDelay > 0})
 	}
-	return applyAll(ctx, d.backend, changes)
+	return d.applyAll(ctx, changes)
 }
 
 // matches returns the existing topics that match a prefix pattern, or the pattern itself if it is an exact name.
@@ -299,7 +291,7 @@ func (d *Dispatcher) Get(ctx context.Context, id string) (wire.Subscription, err
 func (d *Dispatcher) effective(ctx context.Context, w *wire.Subscription) *wire.GroupSettings {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	b, t := allCells{d.backend}, target{asked: settings.RequestOf(w, *cmp.Or(w.BatchSize, new(int64)))}
+	b, t := d.allCells(), target{asked: settings.RequestOf(w, *cmp.Or(w.BatchSize, new(int64)))}
 	names, err := matches(ctx, b, w.Topic)
 	if err != nil {
 		return nil
@@ -404,7 +396,7 @@ func (d *Dispatcher) runnerOf(id string) *runner {
 func (d *Dispatcher) stateOf(f *runner) *wire.SubscriptionState {
 	d.resolveLimit(f)
 	// A spread topic is counted by one of its cells.
-	homes := slices.DeleteFunc(d.workersOf(f), func(l *topicWorker) bool { return !d.cells().IsHome(l.topic) })
+	homes := slices.DeleteFunc(d.workersOf(f), func(l *topicWorker) bool { return !d.cells.IsHome(l.topic) })
 	s, reason := d.snapshotOf(f)
 	var last recentError
 	if len(s.recent) > 0 {

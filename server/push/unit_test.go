@@ -26,7 +26,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.yaml.in/yaml/v3"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
@@ -389,6 +388,10 @@ type answering struct {
 
 func (a answering) Propose(context.Context, raft.Proposal) (raft.Reply, error) { return a.reply, a.err }
 
+func (answering) Leading() (term uint64, ok bool) { return 0, false }
+
+func (a answering) StaleQuery(proto.Query) (proto.Answer, error) { return a.answer, a.err }
+
 func (a answering) Query(context.Context, proto.Query) (proto.Answer, error) {
 	return a.answer, a.err
 }
@@ -545,38 +548,6 @@ func gauge(t *testing.T, from prometheus.Gatherer, name string) float64 {
 	return 0
 }
 
-// levelOne answers for a cluster in which deliveries cannot be taken back.
-type levelOne struct{ answering }
-
-func (a levelOne) Propose(_ context.Context, p raft.Proposal) (r raft.Reply, err error) {
-	if c, _ := proto.DecodeCommand(p.Command); c.(*proto.Settle).Op == proto.TakeBack {
-		r.Code = errs.BadRequest
-	}
-	return r, nil
-}
-
-// Where deliveries cannot be taken back yet, the last one that a group allows is attempted although the subscription is gone: given back, it
-// would be given up unseen.
-func TestLastDeliveryIsNotGivenBack(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		sub := &Subscription{Topic: "orders", Lease: 30, MaxConcurrency: 1}
-		group := proto.GroupInfo{Settings: proto.GroupSettings{MaxDeliveries: 2}}
-		d := &Dispatcher{backend: levelOne{answering{answer: proto.Answer{Groups: []proto.GroupInfo{group}}}},
-			log: hclog.NewNullLogger(), life: t.Context()}
-		gone, leave := context.WithCancel(t.Context())
-		leave()
-		for count := range uint32(3) {
-			f := &runner{sub: sub.target(), ep: newEndpoint(sub.target(), &d.pool)}
-			f.ep.enter(false)
-			p := &push{d: d, runner: f, worker: &topicWorker{ctx: gone}, ticket: f.ep.enter(false), delivery: proto.Delivery{Count: count}}
-			time.AfterFunc(10*time.Millisecond, func() { f.ep.release(served, "", 0) })
-			if got := p.waitForSlot(); got != (count == 2) {
-				t.Errorf("delivery %d was attempted: %t", count, got)
-			}
-		}
-	})
-}
-
 // What was not sent yet when its subscription changed goes to the endpoint of now, though there was a place at the other one.
 func TestChangedBeforeItWasSent(t *testing.T) {
 	d := &Dispatcher{backend: answering{}, life: t.Context(), pool: pool{free: poolMax}}
@@ -729,5 +700,3 @@ func TestTopicsBesideEachOther(t *testing.T) {
 		t.Error(err)
 	}
 }
-
-func (backlog) Status() raft.Status { return raft.Status{Level: feature.Max} }

@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
@@ -68,8 +67,6 @@ type topicWorker struct {
 	resting time.Time
 	// pause is the current backoff after an error.
 	pause time.Duration
-	// level is the feature level at which the worker stored ensured. It decides the form of the settings.
-	level uint32
 }
 
 // run receives messages until the worker is cancelled.
@@ -151,9 +148,8 @@ func (l *topicWorker) step() error {
 			// receive.
 			l.ensured = nil
 		}
-		// The feature level may also have risen during the long poll. On failure, the next iteration retries.
-		if l.ensured == nil || l.level < feature.Level6 && l.level != l.d.backend.Status().Level {
-			_ = l.ensure()
+		if l.ensured == nil {
+			_ = l.ensure() // on failure, the next iteration retries
 		}
 		l.group = ds[0].Receipt.Group
 	}
@@ -247,11 +243,6 @@ func (l *topicWorker) exists() bool {
 
 // ensure gives the group the settings that its subscriptions request.
 func (l *topicWorker) ensure() error {
-	if l.level < feature.Level6 {
-		if level := l.d.backend.Status().Level; level != l.level {
-			l.level, l.ensured = level, nil
-		}
-	}
 	s := l.settings.Load()
 	if l.ensured != nil && l.ensured.equal(s) {
 		return nil
@@ -259,12 +250,7 @@ func (l *topicWorker) ensure() error {
 	ctx, cancel := context.WithTimeout(l.ctx, commandTimeout)
 	defer cancel()
 	c := groupChange{groupKey: groupKey{l.topic, l.runner.sub.Group}, before: s, after: s, revision: s.revision}
-	var err error
-	if l.level >= feature.Level4 {
-		err = c.ensure(ctx, l.d.backend)
-	} else {
-		err = c.ensureMerged(ctx, l.d.backend)
-	}
+	err := c.ensure(ctx, l.d)
 	if err == nil {
 		l.ensured = s
 	}

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"slices"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -20,8 +19,8 @@ const attemptsTable = "relocation"
 // attempts is a write-ahead record of the messages of an outbox that the home may have stored. The home must
 // look for those in all its cells, and takes the others while cells are down.
 type attempts struct {
-	// The record is void in a restored cluster, which has another ID. Below feature level 6 a leader may not
-	// keep it, so it is valid only in Term.
+	// The record is void in a restored cluster, which has another ID. One that has a Term is void too: it was
+	// stored while a leader of 0.4.0 or older, which would not have kept it, could follow.
 	ClusterID string `json:"clusterId"`
 	Term      uint64 `json:"term,omitempty"`
 	// Incarnation is the outbox's.
@@ -50,15 +49,12 @@ func (n *Neighbour) loadAttempts(ctx context.Context) (*attempts, error) {
 	if len(answer.Documents) > 0 {
 		a.stored = answer.Documents[0]
 	}
-	if json.Unmarshal(a.stored.Value, a) != nil || a.ClusterID != status.ClusterID || a.Term != 0 && a.Term != status.Term {
+	if json.Unmarshal(a.stored.Value, a) != nil || a.ClusterID != status.ClusterID || a.Term != 0 {
 		a.Floor = outbox.Next
 	} else if a.Incarnation != outbox.Incarnation {
 		a.Floor, a.Next = 0, map[string]uint64{}
 	}
-	a.ClusterID, a.Term, a.Incarnation, a.Floor = status.ClusterID, status.Term, outbox.Incarnation, max(a.Floor, outbox.First)
-	if status.Level >= feature.Level6 {
-		a.Term = 0
-	}
+	a.ClusterID, a.Term, a.Incarnation, a.Floor = status.ClusterID, 0, outbox.Incarnation, max(a.Floor, outbox.First)
 	maps.DeleteFunc(a.Next, func(_ string, next uint64) bool { return next <= a.Floor })
 	return a, nil
 }

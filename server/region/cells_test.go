@@ -316,29 +316,3 @@ func TestPolicyOnlyAdvancesWhileTheFirstCellIsDown(t *testing.T) {
 	away.do("", "POST", "/v1/regions/iad1/refresh", nil).want(http.StatusServiceUnavailable, "")
 	away.send("", "private", "no").want(http.StatusTooManyRequests, "strict residency")
 }
-
-// The requests are those of a neighbour of release 0.4.0.
-func TestCopyReplacesOnlyAPolicyThatEveryCellHad(t *testing.T) {
-	t.Parallel()
-	home, cells := homeOfCells(t)
-	second := newSite(t, "iad1")
-	second.cfg = cells[1].Config
-	const path = "/v1/regions/iad1/policy?known="
-	var copied string
-	celltest.Await(t, func() error {
-		if copied = decode[region.Entries](home.manage("GET", path, "")).Digest(); !strings.HasPrefix(copied, "000") {
-			return fmt.Errorf("the digest is %s", copied)
-		}
-		return nil
-	})
-	home.do("", "GET", path+copied, nil).want(http.StatusNoContent, "")
-	home.manage("PUT", "/v1/topics/missed/residency", `{"residency":"strict"}`)
-	awaitDocument(t, cells[1].Raft(), region.ResidencyTable, "missed")
-	cells[1].Stop()
-	home.manage("PUT", "/v1/topics/later/residency", `{"residency":"strict"}`)
-	later := decode[region.Entries](home.manage("GET", path+copied, "")).Digest()
-	cells[0].Stop()
-	cells[1].Start()
-	second.do("", "GET", path+copied, nil).want(http.StatusOK, "topic/missed")
-	second.do("", "GET", path+later, nil).want(http.StatusServiceUnavailable, "cell_unavailable")
-}

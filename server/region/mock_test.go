@@ -2,7 +2,6 @@ package region_test
 
 import (
 	"context"
-	"errors"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -11,14 +10,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/server/wire/cellhttp"
 	"tercet.dev/tercet/server/wire/forward"
-	"tercet.dev/tercet/test/harness"
 )
 
 // mock is a node of another region.
@@ -216,39 +213,4 @@ func TestBatchThatACellRefusesInPartGoesToAnother(t *testing.T) {
 	away := neighbourOf(t, second, first)
 	away.send("", "t", "x").want(202, deferred)
 	away.awaitRelocation(0)
-}
-
-// The mocks behave as two cells of release 0.4.0 that cannot reach each other.
-func TestUnversionedCopyIsTakenOnlyIfItIsLater(t *testing.T) {
-	t.Parallel()
-	first, second := newMock(t, `{}`), newMock(t, `{}`)
-	reachesFirst := reply(400, "")
-	first.on("batch", reachesFirst)
-	away := neighbourOf(t, first, second)
-	expect := func(topic string, status int) {
-		t.Helper()
-		away.refresh()
-		away.send("", topic, "x").want(status, "")
-	}
-	first.on("batch", cellDown)
-	first.on("policy", cellDown)
-	second.on("policy", policy("a"))
-	expect("a", 202) // not ready, as after a restore
-	second.on("readyz", reply(200, "ok"))
-	expect("a", 429)
-
-	// The first cell has undone a change that only the second has seen.
-	away.stop()
-	first.on("batch", reachesFirst)
-	first.on("policy", policy("a"))
-	second.on("policy", policy())
-	away.start()
-	harness.Until(t, time.Minute, "a refresh", func() error {
-		if r := away.refresh(); r.status != 204 {
-			return errors.New(string(r.body))
-		}
-		return nil
-	})
-	first.Close()
-	expect("a", 429)
 }

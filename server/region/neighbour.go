@@ -102,7 +102,7 @@ func newNeighbour(r *Router, remote *Remote, messages *prometheus.CounterVec) *N
 	return n
 }
 
-// unknownCell is the cell of a node that has served no probe, or runs a release up to 0.4.0.
+// unknownCell is the cell of a node that has served no probe.
 const unknownCell = math.MaxUint16
 
 func (e *endpoint) cell() uint16 {
@@ -115,7 +115,7 @@ func (e *endpoint) cell() uint16 {
 // probe keeps the state of one endpoint current.
 func (n *Neighbour) probe(ctx context.Context, e *endpoint) {
 	for pause := time.Duration(0); syncutil.Sleep(ctx, pause); pause = pollEvery {
-		p := &cell.Probe{Cell: unknownCell}
+		p := new(cell.Probe)
 		err := n.call(ctx, e.url, http.MethodGet, "/v1/regions/"+n.Region+"/probe", p)
 		if err == nil {
 			e.probe.Store(p)
@@ -241,7 +241,7 @@ func (n *Neighbour) demote(e *endpoint, topic string) {
 // goes to only one of them.
 func (e *endpoint) partition() string {
 	switch p := e.probe.Load(); {
-	case p == nil, p.Cell == unknownCell && p.Leader:
+	case p == nil:
 		return e.url
 	case p.Unavailable != nil:
 		return fmt.Sprint("without ", p.Unavailable)

@@ -8,7 +8,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"hash"
 	"maps"
 	"net/http"
 	"net/url"
@@ -17,7 +16,6 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
@@ -46,8 +44,6 @@ type clusterPolicy struct {
 	ClientCA      string        `json:"clientCA,omitempty"`
 	// Version orders the copies that the home's cells have. Only the home interprets it.
 	Version string `json:"version,omitempty"`
-	// Holders is added by the neighbour: the URLs of nodes without versions that have served this policy.
-	Holders []string `json:"holders,omitempty"`
 }
 
 // cluster returns the entry clusterKey, or the zero value.
@@ -57,9 +53,8 @@ func (e Entries) cluster() (c clusterPolicy) {
 }
 
 // Digest identifies the contents of a policy.
-func (e Entries) Digest() string { return e.digest(sha256.New()) }
-
-func (e Entries) digest(h hash.Hash) string {
+func (e Entries) Digest() string {
+	h := sha256.New()
 	for _, key := range slices.Sorted(maps.Keys(e)) {
 		fmt.Fprintf(h, "%s\x00%s\x00", key, e[key])
 	}
@@ -246,9 +241,6 @@ func (p *Policy) certified(state *tls.ConnectionState) bool {
 	return err == nil
 }
 
-// deferralLevel is the feature level from which every node counts the quota, relocates, and hides the outbox from consumers.
-const deferralLevel = feature.Level3
-
 // CheckDeferral returns an error if a publisher's messages to the neighbour's topic must not be stored here.
 func (n *Neighbour) CheckDeferral(ctx context.Context, caller, topic string) *errs.Error {
 	p, e := n.currentPolicy(ctx)
@@ -261,9 +253,6 @@ func (n *Neighbour) CheckDeferral(ctx context.Context, caller, topic string) *er
 		return forward.StrictError(n.Region, "the cluster")
 	case p.strictTopics[topic]:
 		return forward.StrictError(n.Region, "the topic")
-	case n.router.node.FeatureLevel() < deferralLevel:
-		return errs.New(errs.RegionUnavailable, "region %s is unavailable, and deferring its messages needs feature level %d in region %s", n.Region, deferralLevel, n.router.o.Region).
-			WithHint("upgrade every node of the neighbouring region, then run tercet cluster finalize --server NEIGHBOUR")
 	case state == wire.NeighbourRejecting: // it is running, and its policy may have changed
 		return errs.New(errs.RegionUnavailable, "region %s rejects the requests of region %s", n.Region, n.router.o.Region).With(cause).
 			WithHint("correct --neighbour or --neighbour-token-file; tercet region status shows the error")

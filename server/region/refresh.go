@@ -59,34 +59,29 @@ func (n *Neighbour) refresh(ctx context.Context) error {
 func (n *Neighbour) fetchLatest(ctx context.Context, stored Entries) (Entries, error) {
 	targets := slices.DeleteFunc(n.targets(""), func(t target) bool { return t.probe.Load() == nil })
 	slices.SortStableFunc(targets, func(a, b target) int { return cmp.Compare(a.cell(), b.cell()) })
-	s, err := n.survey(ctx, targets, stored), errDown
-	for i, t := range targets {
+	err := errDown
+	for _, t := range targets {
 		var current Entries
-		if t.cell() == unknownCell {
-			current, err = s.fetchCurrent(ctx, targets[i:])
-		} else {
-			current, err = n.fetch(ctx, t, s.known, "current=true")
-		}
-		if err == nil {
-			// A holder may have a change that the first cell has undone since.
-			s.holders = slices.DeleteFunc(slices.Clone(s.holders), s.advanced)
-			return s.withHolders(current), nil
-		} else if t.cell() == unknownCell {
-			break
+		if current, err = n.fetch(ctx, t, stored, "current=true"); err == nil {
+			return current, nil
 		}
 	}
-	latest := s.laterCopy(ctx)
+	latest := stored
 	for _, t := range slices.CompactFunc(targets, func(a, b target) bool { return a.cell() == b.cell() }) {
-		if version := latest.cluster().Version; version != "" && t.cell() != unknownCell {
+		version := latest.cluster().Version
+		if latest[clusterKey] == nil {
+			version = "{}" // the lowest
+		}
+		if version != "" { // otherwise no copy is known to be later
 			latest, _ = n.fetch(ctx, t, latest, "since="+url.QueryEscape(version)) // a cell refuses if its copy is older
 		}
 	}
-	return s.withHolders(latest), err
+	return latest, err
 }
 
 // fetch returns a node's policy, or known with an error.
 func (n *Neighbour) fetch(ctx context.Context, t target, known Entries, query string) (fetched Entries, _ error) {
-	if len(known) > 0 { // the digest of no entries would accept any copy
+	if len(known) > 0 {
 		query += "&known=" + known.Digest()
 	}
 	if err := n.call(ctx, t.url, http.MethodGet, "/v1/regions/"+n.Region+"/policy?"+query, &fetched); err != nil || fetched == nil {

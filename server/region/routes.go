@@ -60,16 +60,12 @@ func (r *Router) serveProbe(c *server.Call) (int, any, error) {
 func (r *Router) servePolicy(c *server.Call) (int, any, error) {
 	probe, err := r.checkServing(c)
 	ctx, q := c.Context(), c.Query()
-	known, olderRelease := q.Get("known"), !q.Has("current") && !q.Has("since")
 	switch {
 	case err != nil, probe.Cell == route.Root:
 	case q.Has("since"):
 		err = r.o.Cells.CheckVersion(ctx, q.Get("since"))
 	default:
-		anyCopy := olderRelease && (marked(known) || known == Entries{}.Digest())
-		if status, body, err := r.o.Cells.PassToRoot(c); err == nil || !anyCopy {
-			return status, body, err
-		}
+		return r.o.Cells.PassToRoot(c)
 	}
 	if err != nil {
 		return 0, nil, err
@@ -78,11 +74,7 @@ func (r *Router) servePolicy(c *server.Call) (int, any, error) {
 	if err != nil {
 		return 0, nil, err
 	}
-	if olderRelease {
-		unchanged := marked(known) && entries.withMark(true).Digest() == known
-		entries = entries.withMark(probe.Cell == route.Root && (unchanged || r.o.Cells.CopyToCells(ctx, policyTables)))
-	}
-	if entries.Digest() == known {
+	if entries.Digest() == q.Get("known") {
 		return http.StatusNoContent, nil, nil
 	}
 	return http.StatusOK, entries, nil

@@ -45,7 +45,8 @@ type PlanSchedule struct {
 // Plan is the response to POST /v1/plan.
 type Plan struct {
 	Findings []Finding `json:"findings"`
-	// ErrorsCertain is set if the errors hold even if the plan is incomplete. In release 0.7.0, a failed read could cause one.
+	// ErrorsCertain is set if the errors hold even if the plan is incomplete.
+	// It always is, and the command line of 0.9.0 to 0.11.0 needs it.
 	ErrorsCertain bool `json:"errorsCertain,omitempty"`
 }
 

@@ -195,7 +195,7 @@ func (d *DeploymentDrain) AllGroups() []DrainGroup {
 // Deployments is the response to GET /v1/deployments. An entry without an ID has the messages that no subscription of their group takes.
 type Deployments struct {
 	Deployments []DeploymentDrain `json:"deployments"`
-	// Findings are those that belong to no single deployment. Releases up to 0.6.0 leave it nil.
+	// Findings are those that belong to no single deployment.
 	Findings []Finding `json:"findings,omitzero"`
 }
 

@@ -349,7 +349,7 @@ type Group struct {
 	Delivered    uint64 `json:"delivered"`
 	Redelivered  uint64 `json:"redelivered"`
 	Acknowledged uint64 `json:"acknowledged"`
-	// Lost counts the messages that left the group without an acknowledgement, from feature level 4 on. LastLostAt is the approximate time
+	// Lost counts the messages that left the group without an acknowledgement. LastLostAt is the approximate time
 	// of the last loss other than by a purge, seek or drop. It is empty if the leader has seen none since it started.
 	Lost         uint64            `json:"lost"`
 	LostByReason map[string]uint64 `json:"lostByReason,omitempty"`

@@ -221,39 +221,6 @@ func TestSettingsOutliveTheTopicsCell(t *testing.T) {
 	}
 }
 
-func TestUnfinalizedTopicTakesNoMessagesWithoutItsSettings(t *testing.T) {
-	t.Parallel()
-	for _, remedy := range []string{"remove", "restore"} {
-		t.Run(remedy, func(t *testing.T) {
-			in := startUnfinalized(t, 1, 1)
-			root, restore := in.at(0), in.backUp(1)
-			for _, topic := range []string{"early", "late", "spread"} {
-				root.cli("", "group create "+topic+" g --ordered")
-				root.move(topic, 1)
-			}
-			root.ok("POST /v1/topics/spread/spread", "")
-			root.awaitDrained("early")
-			root.awaitDrained("late")
-			if remedy == "restore" {
-				restore()
-			} else {
-				in.Kill(in.at(1).Node)
-				root.ok("POST /v1/cells/1/remove?force=true", "")
-			}
-			root.publish("spread", "x")
-			for _, topic := range []string{"early", "late"} {
-				equal(t, "receive", root.receive(topic, "other").status, http.StatusNoContent)
-				root.cli("", "group create "+topic+" g --ordered")
-				contains(t, root.do("POST /api/v3/topic/"+topic, "refused").body, "tercet topic create "+topic)
-				root.cli("", "topic create "+topic)
-				root.publish(topic, "x")
-				equal(t, "messages", root.consume(topic, "g"), "x")
-				root.cli("", "cluster finalize")
-			}
-		})
-	}
-}
-
 func TestFormerCellStopsForGood(t *testing.T) {
 	t.Parallel()
 	for name, cell := range map[string]int{"removed": 1, "replaced": 1, "first cell replaced": 0} {

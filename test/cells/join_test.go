@@ -65,7 +65,7 @@ func TestClusterBelowTheInstallationsLevelCannotJoin(t *testing.T) {
 	root := in.at(0)
 	root.ok("PUT /v1/topics/t", "{}")
 	root.move("t", 1) // which records the installation's level, if the join has not
-	for i, release := range []string{"0.3.0", "0.4.0"} {
+	for i, release := range []string{"0.3.0", "0.8.0", "0.11.0"} {
 		in.binary = harness.BinaryOfRelease(t, release)
 		c := in.newCluster(2+i, 1)
 		in.Start(c.Nodes[0])
@@ -76,8 +76,28 @@ func TestClusterBelowTheInstallationsLevelCannotJoin(t *testing.T) {
 	}
 }
 
+// A first cell without others records no level above the oldest, so that a cluster of the last release can join.
+func TestSecondCellNeedsOnlyTheOldestLevel(t *testing.T) {
+	in := start(t, 1)
+	root := in.at(0)
+	for i, c := range []struct {
+		release, says string
+		cells         int
+	}{{"0.8.0", fmt.Sprint("the other cells are at feature level ", feature.Oldest), 1}, {"0.11.0", "", 2}} {
+		in.binary = harness.BinaryOfRelease(t, c.release)
+		added := in.newCluster(1+i, 1)
+		in.Start(added.Nodes[0])
+		added.WaitInSync(added.Zones()...)
+		out, _ := root.run("", "cell add "+added.Nodes[0].URL())
+		contains(t, out, c.says)
+		equal(t, out, len(parse[wire.Cells](root.ok("GET /v1/cells", "")).Cells), c.cells)
+	}
+}
+
 func TestFirstCellFromBeforeFinalizationMustBeFinalized(t *testing.T) {
-	in := startUnfinalized(t, 1, 1)
+	in := startWith(t, harness.BinaryOfRelease(t, "0.11.0"), 1, 1)
+	in.upgrade(0, 1)
+	in.awaitAll()
 	dir := in.save()
 	in.at(0).cli("", "cluster finalize")
 	in.until("the first cell to hear of it", func() error {

@@ -39,19 +39,17 @@ type installation struct {
 // start returns an installation whose cells have these numbers of nodes. The balancer is off.
 func start(t testing.TB, sizes ...int) *installation { return startWith(t, "", sizes...) }
 
-// startUnfinalized is start for an installation that has been upgraded from 0.3.0, and not finalized.
-func startUnfinalized(t testing.TB, sizes ...int) *installation {
-	in := startWith(t, harness.BinaryOfRelease(t, "0.3.0"), sizes...)
-	in.binary = harness.Binary(t)
-	for _, c := range in.cells {
-		for _, n := range c.Nodes {
-			in.Kill(n)
-			n.Binary = in.binary
-			in.Start(n)
-		}
+// upgrade kills the only node of every cell, and starts those of some cells with the binary under test.
+func (in *installation) upgrade(cells ...int) {
+	in.t.Helper()
+	in.binary = harness.Binary(in.t)
+	for cell := range in.cells {
+		in.Kill(in.at(cell).Node)
 	}
-	in.awaitAll()
-	return in
+	for _, cell := range cells {
+		in.at(cell).Binary = in.binary
+		in.Start(in.at(cell).Node)
+	}
 }
 
 func startWith(t testing.TB, binary string, sizes ...int) *installation {
@@ -70,8 +68,10 @@ func startWith(t testing.TB, binary string, sizes ...int) *installation {
 			in.at(0).cli("", "cell add "+c.Nodes[0].URL())
 		}
 	}
-	in.at(0).ok("PATCH /v1/cells", `{"enabled":false}`)
-	in.awaitAll()
+	if len(sizes) > 1 {
+		in.at(0).ok("PATCH /v1/cells", `{"enabled":false}`)
+		in.awaitAll()
+	}
 	return in
 }
 

@@ -53,32 +53,3 @@ func TestEachCellAnnouncesItsDeadLetters(t *testing.T) {
 		equal(t, "notices of "+id, strings.Count(notices, id), 1)
 	}
 }
-
-func TestFinalErrorDuringAnUpgrade(t *testing.T) {
-	in := startWith(t, harness.BinaryOfRelease(t, "0.8.0"), 1, 1)
-	root := in.at(0)
-	root.ok("PUT /v1/topics/t/groups/g", `{"settings":{"park":true}}`)
-	root.move("t", 1)
-	root.publish("t", "x")
-	expect := func(stage string, want bool) {
-		_, parked := root.reject("t")
-		equal(t, "parked "+stage, parked, want)
-	}
-	upgrade := func(cell int) {
-		in.at(cell).Binary = harness.Binary(t)
-		in.restart(cell)
-		in.awaitAll()
-	}
-	expect("by the release", false)
-	upgrade(0)
-	expect("before finalize", false)
-	root.do("POST /v1/cluster/finalize", "")
-	expect("in a cell of the release", false)
-	root.refuses("unsupported", "PATCH /v1/topics/t/groups/g", `{"deadLetterTopic":"failed"}`)
-	upgrade(1)
-	in.at(1).cli("", "cluster finalize")
-	in.until("the new level", func() error {
-		return differs(root.do("PATCH /v1/topics/t/groups/g", `{"deadLetterTopic":"failed"}`).status, 200)
-	})
-	expect("at the end", true)
-}

@@ -51,7 +51,7 @@ func (n node) sendHome(token, topic string) (status int) {
 
 func TestNeighbourOfACellThatIsCutOff(t *testing.T) {
 	t.Parallel()
-	old := harness.BinaryOfRelease(t, "0.4.0")
+	old := harness.BinaryOfRelease(t, "0.9.0")
 	for name, binaries := range map[string][2]string{"current": {}, "old home": {old, ""}, "old neighbour": {"", old}} {
 		t.Run(name, func(t *testing.T) {
 			in := startWith(t, binaries[0], 1, 1)
@@ -67,10 +67,8 @@ func TestNeighbourOfACellThatIsCutOff(t *testing.T) {
 			in.cut(1, 0)
 			in.at(1).awaitUp(1)
 			root.awaitUp(1)
-			if binaries[1] == "" {
-				equal(t, "a topic of the first cell", send(kept, "t"), http.StatusCreated)
-				equal(t, "a topic of the cell that is cut off", send(kept, "moved"), http.StatusCreated)
-			}
+			equal(t, "a topic of the first cell", send(kept, "t"), http.StatusCreated)
+			equal(t, "a topic of the cell that is cut off", send(kept, "moved"), http.StatusCreated)
 			root.ok("PUT /v1/topics/private/residency", `{"residency":"strict"}`)
 			root.ok("DELETE /v1/tokens/revoked", "")
 			added := root.createToken("added", "publish")
@@ -85,14 +83,12 @@ func TestNeighbourOfACellThatIsCutOff(t *testing.T) {
 			away.refuses("region_unavailable", "POST /v1/regions/iad1/refresh", "")
 			equal(t, "a strict topic", send(kept, "private"), http.StatusTooManyRequests)
 			equal(t, "the revoked token", send(revoked, "t"), http.StatusUnauthorized)
-			if name == "current" { // with 0.4.0, the only cell that responds has the last word
-				equal(t, "the new token", send(added, "t"), http.StatusAccepted)
-			}
+			equal(t, "the new token", send(added, "t"), http.StatusAccepted)
 
 			in.Partition(nil)
 			in.Start(root.Node)
 			away.awaitNeighbour("an empty outbox", func(n wire.Neighbour) bool {
-				return n.Deferred == 0 && (n.Parked == 0 || binaries[1] == old)
+				return n.Deferred == 0 && n.Parked == 0
 			})
 		})
 	}
@@ -100,13 +96,11 @@ func TestNeighbourOfACellThatIsCutOff(t *testing.T) {
 
 func TestNeighbourCatchesUpWithoutTheFirstCell(t *testing.T) {
 	t.Parallel()
-	old := harness.BinaryOfRelease(t, "0.4.0")
-	for name, binaries := range map[string][2]string{"current": {}, "unfinalized": {}, "old home": {old, ""}, "half upgraded": {old, ""}, "old neighbour": {"", old}} {
+	old := harness.BinaryOfRelease(t, "0.9.0")
+	for name, binaries := range map[string][2]string{"current": {}, "old home": {old, ""}, "half upgraded": {old, ""}, "old neighbour": {"", old}} {
 		t.Run(name, func(t *testing.T) {
-			var in *installation
-			if name == "unfinalized" {
-				in = startUnfinalized(t, 1, 1)
-			} else if in = startWith(t, binaries[0], 1, 1); name == "half upgraded" {
+			in := startWith(t, binaries[0], 1, 1)
+			if name == "half upgraded" {
 				in.at(1).Binary = harness.Binary(t)
 				in.restart(1)
 			}

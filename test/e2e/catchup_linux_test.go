@@ -146,7 +146,7 @@ func TestSnapshotsBetweenReleases(t *testing.T) {
 	testenv.Integration(t)
 	testenv.Bulk(t)
 	beside(t)
-	t.Run("with packs", func(t *testing.T) { exchangeSnapshots(t, harness.BinaryOfRelease(t, "0.3.0")) })
+	t.Run("oldest", func(t *testing.T) { exchangeSnapshots(t, harness.BinaryOfRelease(t, "0.9.0")) })
 	t.Run("latest", func(t *testing.T) { exchangeSnapshots(t, harness.ReleasedBinary(t)) })
 }
 

@@ -173,7 +173,7 @@ func TestDamagedPaddingInAllLogsStopsNothing(t *testing.T) {
 func TestRollingUpgradeRaisesNoDivergence(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
-	c := harness.Start(t, harness.Options{Binary: harness.BinaryOfRelease(t, "0.3.0")})
+	c := harness.Start(t, harness.Options{Binary: harness.BinaryOfRelease(t, "0.9.0")})
 	client := c.Nodes[0].NewClient()
 	defer client.Close()
 	for _, n := range c.Nodes {

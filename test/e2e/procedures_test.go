@@ -162,13 +162,16 @@ func (o *operator) changeAddress() {
 	o.waitInSync()
 }
 
+// upgrade stops all members first, as the feature level of their release requires.
 func (o *operator) upgrade() {
 	for _, n := range o.members {
 		n.Stop()
+	}
+	for _, n := range o.members {
 		n.Binary = harness.Binary(o.t)
 		n.StartWith()
-		o.waitInSync()
 	}
+	o.waitInSync()
 	o.cluster("finalize")
 	o.intended = len(o.members)
 }
@@ -279,9 +282,10 @@ func TestUpgradeRepairsARecoveredCluster(t *testing.T) {
 	if code, err := joined.Process().WaitExit(harness.Patience(30 * time.Second)); err != nil || code != exitPrecondition {
 		t.Fatalf("the released binary restarts %s: exit code %d, %v", joined.ID, code, err)
 	}
+	o.members[0].Stop()
 	for _, n := range o.members {
 		n.Binary = harness.Binary(t)
+		n.StartWith()
 	}
-	joined.StartWith()
 	o.restartAndCheck()
 }

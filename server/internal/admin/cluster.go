@@ -10,7 +10,6 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/raft/access"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
@@ -33,11 +32,11 @@ func (c cluster) showNode(x *request.Context) (any, *errs.Error) {
 // showCluster handles GET /v1/cluster.
 func showCluster(x *request.Context) (any, *errs.Error) {
 	c := clusterOf(x.Backend.Status())
-	if gateway, ok := x.Backend.(interface{ Durability() string }); ok {
-		c.Durability = gateway.Durability()
+	if x.Gateway != nil {
+		c.Durability = x.Gateway.Durability()
 	}
-	if store, ok := x.Backend.(access.Store); ok {
-		pending := store.Pending()
+	if x.Credentials != nil {
+		pending := x.Credentials.Pending()
 		for i, n := range c.Nodes {
 			c.Nodes[i].LacksRevocation = slices.Contains(pending, n.ID)
 		}
@@ -136,22 +135,20 @@ const (
 
 // finalize handles POST /v1/cluster/finalize. It raises the feature level to the highest that all members support.
 func finalize(x *request.Context) (any, *errs.Error) {
-	b, ok := x.Backend.(finalizer)
-	if !ok {
+	if x.Cluster == nil {
 		return nil, errs.Of(errs.Unsupported)
 	}
-	return changeCluster(x, b.Finalize)
+	return changeCluster(x, x.Cluster.Finalize)
 }
 
 // setZones handles PUT /v1/cluster/zones. It sets the number of zones that durability "all" requires.
 func setZones(x *request.Context) (any, *errs.Error) {
-	b, ok := x.Backend.(zoneSetter)
-	if !ok {
+	if x.Cluster == nil {
 		return nil, errs.Of(errs.Unsupported)
 	}
 	var z wire.Zones
 	if e := x.ReadJSON(&z); e != nil {
 		return nil, e
 	}
-	return changeCluster(x, func(ctx context.Context) error { return b.SetIntendedZones(ctx, z.Zones) })
+	return changeCluster(x, func(ctx context.Context) error { return x.Cluster.SetIntendedZones(ctx, z.Zones) })
 }

@@ -3,7 +3,6 @@ package admin
 import (
 	"encoding/json"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/auth"
@@ -32,8 +31,8 @@ func checkDeadLetterTopic(x *request.Context, target string) *errs.Error {
 // refuseAtGateway names deadLetterTopic in the gateway's error, which is otherwise the same for any change of a group.
 func refuseAtGateway(x *request.Context, change []byte) *errs.Error {
 	var given struct{ DeadLetterTopic string }
-	if _, cluster := x.Backend.(request.Leveled); !cluster && json.Unmarshal(change, &given) == nil && given.DeadLetterTopic != "" {
-		return x.NeedLevel(feature.Level9, settings.DeadLetterTopicName)
+	if x.Cluster == nil && json.Unmarshal(change, &given) == nil && given.DeadLetterTopic != "" {
+		return x.NeedCluster(settings.DeadLetterTopicName)
 	}
 	return nil
 }

@@ -15,7 +15,7 @@ const keysListed = 20
 
 // listKeys handles GET /v1/topics/{topic}/groups/{group}/keys.
 func listKeys(x *request.Context) (any, *errs.Error) {
-	if e := x.NeedKeys("the list of a group's keys"); e != nil {
+	if e := x.NeedCluster("the list of a group's keys"); e != nil {
 		return nil, e
 	}
 	answer, e := x.QueryInSlot(proto.Query{Kind: proto.QueryGroupKeys, Topic: x.Topic, Group: x.Group, Max: keysListed})

@@ -84,7 +84,7 @@ func topicDocument(ctx context.Context, x *request.Context) (any, *errs.Error) {
 	if e != nil {
 		return nil, e
 	}
-	return describeTopics(x.Backend, *t)[0], nil
+	return describeTopics(x.Cluster, *t)[0], nil
 }
 
 func groupDocument(ctx context.Context, x *request.Context) (any, *errs.Error) {

@@ -139,11 +139,10 @@ func showTimeline(x *request.Context) (any, *errs.Error) {
 			if out.ReplacedBy != "" {
 				return nil, errs.New(errs.MessageNotFound, "the message was replaced by %s, so it has no payload to verify", out.ReplacedBy)
 			}
-			members, ok := x.Backend.(memberReader)
-			if !ok {
+			if x.Cluster == nil {
 				return nil, errs.New(errs.Unsupported, "this backend has no replicas to verify")
 			}
-			out.Zones = verifyCopies(ctx, x, members, query, answer.Story)
+			out.Zones = verifyCopies(ctx, x, query, answer.Story)
 			same := true
 			for i := range out.Zones {
 				same = same && out.Zones[i].Same
@@ -190,10 +189,10 @@ const (
 )
 
 // verifyCopies has every member read the message from its own disk, and compares the size and checksum with those of the publish.
-func verifyCopies(ctx context.Context, x *request.Context, members memberReader, query proto.Query, sent *proto.Story) []wire.ZoneCopy {
+func verifyCopies(ctx context.Context, x *request.Context, query proto.Query, sent *proto.Story) []wire.ZoneCopy {
 	nodes := x.Backend.Status().Nodes
-	if cells, ok := x.Backend.(cellReader); ok {
-		nodes = cells.MembersOf(query.ID)
+	if x.Cells != nil {
+		nodes = x.Cells.MembersOf(query.ID)
 	}
 	copies := make([]wire.ZoneCopy, len(nodes))
 	query.Kind = proto.QueryVerify
@@ -203,11 +202,11 @@ func verifyCopies(ctx context.Context, x *request.Context, members memberReader,
 	for i, n := range nodes {
 		wg.Go(func() {
 			c := wire.ZoneCopy{Node: n.ID, Zone: n.Zone}
-			answer, err := members.QueryMember(ctx, n.ID, query)
+			answer, err := x.Cluster.QueryMember(ctx, n.ID, query)
 			// A follower may have the entry on disk but not have applied it yet.
 			for behind := time.Now().Add(verifyTimeout / 2); notApplied(err) && time.Now().Before(behind); {
 				syncutil.Sleep(ctx, pollInterval)
-				answer, err = members.QueryMember(ctx, n.ID, query)
+				answer, err = x.Cluster.QueryMember(ctx, n.ID, query)
 			}
 			switch {
 			case err != nil:

@@ -125,8 +125,7 @@ func (s *scan) collect(ctx context.Context, messages []proto.Delivery) (stopped 
 
 // searchParts searches a large message from the given part on, and adds it to the page if it matches.
 func (s *scan) searchParts(ctx context.Context, d *proto.Delivery, first uint32) (stopped bool, e *errs.Error) {
-	parts, ok := s.x.Backend.(partLoader)
-	if !ok {
+	if s.x.Cluster == nil {
 		return false, errs.New(errs.Unsupported, "this backend cannot read large messages")
 	}
 	var window []byte
@@ -135,7 +134,7 @@ func (s *scan) searchParts(ctx context.Context, d *proto.Delivery, first uint32)
 			s.stopAt(d, number-1) // the text may begin in the previous part
 			return true, nil
 		}
-		part, err := parts.LoadPart(ctx, d, number)
+		part, err := s.x.Cluster.LoadPart(ctx, d, number)
 		if errs.CodeOf(err) == errs.MessageNotFound {
 			break // it expired during the search
 		} else if err != nil {

@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/raft/access"
@@ -19,11 +18,6 @@ import (
 // scrubTimeout limits the wait for a member's scrub status.
 const scrubTimeout = 2 * time.Second
 
-// memberAsker is a Backend that can send requests to each member.
-type memberAsker interface {
-	AskMember(ctx context.Context, name, subject string, question []byte) ([]byte, error)
-}
-
 // showScrubs handles GET /v1/cluster/scrub.
 func showScrubs(x *request.Context) (any, *errs.Error) { return askScrubs(x, "") }
 
@@ -31,8 +25,7 @@ func showScrubs(x *request.Context) (any, *errs.Error) { return askScrubs(x, "")
 func startScrubs(x *request.Context) (any, *errs.Error) { return askScrubs(x, repairlog.Start) }
 
 func askScrubs(x *request.Context, question string) (any, *errs.Error) {
-	b, ok := x.Backend.(memberAsker)
-	if !ok {
+	if x.Cluster == nil {
 		return nil, errs.Of(errs.Unsupported)
 	}
 	ctx, cancel := context.WithTimeout(x.R.Context(), scrubTimeout)
@@ -45,13 +38,9 @@ func askScrubs(x *request.Context, question string) (any, *errs.Error) {
 			out.Nodes[i] = wire.NodeScrub{ID: m.ID, Error: "the node is unreachable"}
 			continue
 		}
-		if m.LevelMax != 0 && m.LevelMax < feature.Level4 {
-			out.Nodes[i] = wire.NodeScrub{ID: m.ID, Error: "the node runs an older release, which cannot scrub; upgrade it"}
-			continue
-		}
 		wg.Go(func() {
 			var status repairlog.Status
-			raw, err := b.AskMember(ctx, m.ID, repairlog.Subject, []byte(question))
+			raw, err := x.Cluster.AskMember(ctx, m.ID, repairlog.Subject, []byte(question))
 			if err == nil {
 				err = json.Unmarshal(raw, &status)
 			}
@@ -86,8 +75,7 @@ func scrubPassOf(s repairlog.Scrub) *wire.ScrubPass {
 
 // declareLost handles POST /v1/cluster/lost.
 func declareLost(x *request.Context) (any, *errs.Error) {
-	b, ok := x.Backend.(memberAsker)
-	if !ok {
+	if x.Cluster == nil {
 		return nil, errs.Of(errs.Unsupported)
 	}
 	var q wire.DeclareLost
@@ -102,15 +90,13 @@ func declareLost(x *request.Context) (any, *errs.Error) {
 		return nil, errs.New(errs.NotFound, "there is no member %q", q.Node)
 	case members[i].Unreachable:
 		return nil, errs.New(errs.Precondition, "node %s is unreachable", q.Node)
-	case members[i].LevelMax != 0 && members[i].LevelMax < feature.Level5:
-		return nil, errs.New(errs.Precondition, "node %s runs an older release; upgrade it", q.Node)
 	}
 	if err := access.Check(x.R.Context()); err != nil {
 		return nil, errs.From(err)
 	}
 	question, _ := json.Marshal(repairlog.LoseRequest{File: q.File, Force: q.Force}) // cannot fail
 	var result repairlog.LoseResult
-	raw, err := b.AskMember(x.R.Context(), q.Node, repairlog.LoseSubject, question)
+	raw, err := x.Cluster.AskMember(x.R.Context(), q.Node, repairlog.LoseSubject, question)
 	if err == nil {
 		err = json.Unmarshal(raw, &result)
 	}

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/access"
@@ -85,9 +84,6 @@ func (api tokenIssuer) createToken(x *request.Context) (any, *errs.Error) {
 	if !in.ExpiresAt.IsZero() && !in.ExpiresAt.After(now) {
 		return nil, errs.New(errs.InvalidBody, "expiresAt is in the past")
 	}
-	if e := checkScopeLevel(x, &t); e != nil {
-		return nil, e
-	}
 	ctx, cancel := x.CommandContext()
 	defer cancel()
 	first := !x.Authorizer.Required()
@@ -113,23 +109,6 @@ func (api tokenIssuer) createToken(x *request.Context) (any, *errs.Error) {
 		out.Warning = api.warning()
 	}
 	return created{out}, nil
-}
-
-// monitorLevel is the feature level from which every node knows the scopes monitor and region.
-const monitorLevel = feature.Level3
-
-// checkScopeLevel refuses to store a token that older nodes cannot parse: they would reject it whole, so that it works on
-// some nodes only, or on none after a rollback.
-func checkScopeLevel(x *request.Context, t *auth.Token) *errs.Error {
-	scopes, _ := auth.ParseScopes(t.Scopes) // the caller has validated the scopes
-	level := x.Backend.Status().Level
-	const newer = auth.Monitor | auth.Region
-	i := slices.IndexFunc(scopes, func(s auth.Scope) bool { return s.Access&newer != 0 })
-	if level >= monitorLevel || i < 0 {
-		return nil
-	}
-	return errs.New(errs.Precondition, "the %s scope needs feature level %d, and the cluster is at level %d", scopes[i].Access&newer, monitorLevel, level).
-		WithHint("upgrade every node, then run tercet cluster finalize")
 }
 
 // revokeToken handles DELETE /v1/tokens/{name}.
@@ -176,7 +155,7 @@ const reloadWaitMax = time.Second
 // enforceTokens puts a change in force, so that the client's next request sees it. The response names
 // the nodes that lack a revocation.
 func enforceTokens(ctx context.Context, x *request.Context, revokes bool) {
-	access.Distribute(ctx, x.Backend, auth.Table, revokes)
+	access.Distribute(ctx, x.Credentials, auth.Table, revokes)
 	if a, ok := x.Authorizer.(*auth.Authenticator); ok {
 		ctx, cancel := context.WithTimeout(ctx, reloadWaitMax)
 		defer cancel()

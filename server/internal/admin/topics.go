@@ -29,7 +29,7 @@ func listTopics(x *request.Context) (any, *errs.Error) {
 				continue
 			}
 			if topics = append(topics, answer.Topics[i]); len(topics) == limit {
-				out := wire.Topics{Topics: describeTopics(x.Backend, topics...)}
+				out := wire.Topics{Topics: describeTopics(x.Cluster, topics...)}
 				if answer.More || i+1 < len(answer.Topics) {
 					out.Next = nextAfter(after) // the cursor must be a name that the token may see
 				}
@@ -37,7 +37,7 @@ func listTopics(x *request.Context) (any, *errs.Error) {
 			}
 		}
 		if !answer.More {
-			return wire.Topics{Topics: describeTopics(x.Backend, topics...)}, nil
+			return wire.Topics{Topics: describeTopics(x.Cluster, topics...)}, nil
 		}
 	}
 }
@@ -83,14 +83,14 @@ func (r *rates) showGroup(x *request.Context) (any, *errs.Error) {
 	})
 }
 
-// describeTopics converts topics to their JSON form, with sizes if the backend reports them.
-func describeTopics(b request.Backend, topics ...proto.TopicInfo) []wire.Topic {
+// describeTopics converts topics to their JSON form, with sizes unless cluster is nil.
+func describeTopics(cluster request.Cluster, topics ...proto.TopicInfo) []wire.Topic {
 	out := make([]wire.Topic, len(topics))
 	for i := range topics {
 		out[i] = topicOf(&topics[i])
 	}
-	if sizer, ok := b.(topicSizer); ok {
-		sizes, _ := sizer.StoredBytes(topics) // a read error stops the node anyway
+	if cluster != nil {
+		sizes, _ := cluster.StoredBytes(topics) // a read error stops the node anyway
 		for i, size := range sizes {
 			out[i].StoredBytes = size
 		}

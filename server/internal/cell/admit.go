@@ -8,7 +8,6 @@ import (
 
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/raft/access"
 	"tercet.dev/tercet/raft/access/need"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/internal/cell/network"
@@ -17,7 +16,7 @@ import (
 	"tercet.dev/tercet/server/wire/forward"
 )
 
-// Admit implements cellhttp.Backend.
+// Admit implements request.Cells.
 func (r *Router) Admit(response http.Header, in *http.Request, topic string, needs need.Need) (*http.Request, error) {
 	if r.net.View().Cells == nil {
 		return in, nil
@@ -48,16 +47,15 @@ func (r *Router) Admit(response http.Header, in *http.Request, topic string, nee
 	return in, err
 }
 
-// Forwards implements cellhttp.Backend.
+// Forwards implements request.Cells.
 func (r *Router) Forwards() bool { return r.net.View().Cells != nil && r.net.HasQuorum() }
 
 // Tokens returns the node as the source of stored tokens. It gives none before the node knows the
 // other cells, because Admit cannot tell until then whether they are out of date.
-func (r *Router) Tokens(store access.Store) auth.Backend { return tokenSource{r.node, store, r.net} }
+func (r *Router) Tokens() auth.Backend { return tokenSource{r.node, r.net} }
 
 type tokenSource struct {
 	*raft.Node
-	access.Store
 	net *network.Network
 }
 
@@ -74,7 +72,7 @@ func (s tokenSource) Query(ctx context.Context, q proto.Query) (proto.Answer, er
 // mergedPaths begin the paths whose responses are merged from all cells.
 var mergedPaths = []string{"/v1/topics", "/v1/groups", "/v1/subscriptions", "/metrics/topics"}
 
-// NoteUnavailable implements cellhttp.Backend.
+// NoteUnavailable implements request.Cells.
 func (r *Router) NoteUnavailable(response http.Header, topic string) {
 	if rt := r.net.View().Route(topic); rt.Managed {
 		r.noteDown(response, rt.Holders())

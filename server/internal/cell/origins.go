@@ -19,7 +19,7 @@ import (
 // After a purge or deletion, the route no longer leads to that cell.
 func (x *publish) markStored() error {
 	n := x.r.net
-	if x.marked == x.route || !network.RequestOf(x.ctx).Repeated || !n.View().Versioned {
+	if x.marked == x.route || !network.RequestOf(x.ctx).Repeated {
 		return nil
 	}
 	if x.command == nil {
@@ -54,7 +54,7 @@ func (x *publish) markStored() error {
 	return nil
 }
 
-// EpochPrefix implements cellhttp.Backend.
+// EpochPrefix implements request.Cells.
 func (r *Router) EpochPrefix(topic string) string { return epochPrefix(r.net.View().Route(topic)) }
 
 // epochPrefix is empty while an earlier placement still takes messages.

@@ -13,7 +13,7 @@ import (
 
 // This file has what a node tells neighbouring regions about the cells.
 
-// Probe is the response to a neighbour's probe. Releases up to 0.4.0 send only Leader.
+// Probe is the response to a neighbour's probe.
 type Probe struct {
 	// Leader marks the preferred nodes: the leaders that reach most cells, or half with the root.
 	Leader bool `json:"leader"`
@@ -39,15 +39,6 @@ func (r *Router) Probe(ctx context.Context) (*Probe, error) {
 	return p, r.net.Allows(ctx, network.Serve)
 }
 
-// CopyToCells runs in the root. It reports whether there are other cells, and all have now copied the tables.
-func (r *Router) CopyToCells(ctx context.Context, tables []string) bool {
-	if cells := r.net.View().IDs(); len(cells) < 2 || len(slices.DeleteFunc(cells, r.net.Up)) > 0 {
-		return false
-	}
-	pending, _ := network.Each(tables, func(table string) ([]route.Cell, error) { return r.control.Distribute(ctx, table, ""), nil })
-	return len(slices.Concat(pending...)) == 0
-}
-
 // PassToRoot has the root serve a request. It fails at once if the root is known to be down.
 func (r *Router) PassToRoot(c *server.Call) (int, any, error) {
 	if !r.net.Up(route.Root) {
@@ -56,9 +47,9 @@ func (r *Router) PassToRoot(c *server.Call) (int, any, error) {
 	return r.passToRoot(c)
 }
 
-// Version returns the version of this node's copies of shared tables. It is empty if they have no stamps.
+// Version returns the version of this node's copies of shared tables. It is empty in a single cluster.
 func (r *Router) Version(tables []string) string {
-	if !r.net.View().Versioned {
+	if r.net.View().Cells == nil {
 		return ""
 	}
 	own, stamps := r.net.Status().Stamps, map[string]network.Stamp{}

@@ -24,6 +24,7 @@ import (
 	"tercet.dev/tercet/server/internal/cell/control"
 	"tercet.dev/tercet/server/internal/cell/network"
 	"tercet.dev/tercet/server/internal/cell/route"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/push"
 )
 
@@ -57,6 +58,9 @@ type Router struct {
 	// settleTime is how long the last change of leases took. Unlike a receive, it never waits for messages.
 	settleTime atomic.Int64
 }
+
+// The server finds this by type assertion.
+var _ request.Cells = (*Router)(nil)
 
 // New returns a Router. Call Run.
 func New(o Options) (*Router, error) {

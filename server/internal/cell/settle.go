@@ -6,10 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/cell/control"
 	"tercet.dev/tercet/server/internal/cell/network"
@@ -29,11 +27,6 @@ func (r *Router) settle(ctx context.Context, p raft.Proposal) (raft.Reply, error
 			return raft.Reply{Result: proto.Result{Codes: slices.Repeat([]errs.Code{errs.MessageNotFound}, len(part.indexes))}}, nil
 		}
 		local := *command
-		if v := r.net.View(); local.Op == proto.Reject && part.cell != v.Self && v.Level() < feature.Level9 {
-			if local.Op = proto.Release; local.Visibility > limits.VisibilityMax {
-				local.Op = proto.Postpone
-			}
-		}
 		local.Receipts = make([]proto.Receipt, len(part.indexes))
 		for n, i := range part.indexes {
 			local.Receipts[n] = network.LocalReceipt(command.Receipts[i])

@@ -112,8 +112,7 @@ type member struct {
 	SlowDisk string `json:"slowDisk,omitempty"`
 	// Lag counts the leader's log entries that the member's disk lacks. It is nil without a leader.
 	Lag *uint64 `json:"lag"`
-	// Report is the status that the member reported. It is nil if the member is unreachable, slow or starting, or runs a release without a
-	// console.
+	// Report is the status that the member reported. It is nil if the member is unreachable, slow or starting.
 	Report *report `json:"report"`
 }
 

@@ -43,7 +43,7 @@ type trafficSample struct {
 	CommandRate float64       `json:"commandRate"`
 	Connections int           `json:"connections"`
 	Busiest     []commandRate `json:"busiest"`
-	// Missing lists the nodes that did not respond, or run a release that does not report its commands.
+	// Missing lists the nodes that did not respond.
 	Missing []string `json:"missing"`
 	// used is set if a node has a client, or has counted a command.
 	used bool
@@ -76,7 +76,7 @@ func (t *traffic) record(at time.Time, replies []reply[*advice.Activity]) {
 		if r.err == nil && r.value == nil { // it has no Valkey port
 			continue
 		}
-		if r.err != nil || r.value.Calls == nil {
+		if r.err != nil {
 			sample.Missing = append(sample.Missing, r.node.ID)
 			continue
 		}

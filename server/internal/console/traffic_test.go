@@ -31,7 +31,6 @@ func TestTrafficSumsTheNodes(t *testing.T) {
 		{"a silent node", counted("n1", 950, 15), valkeyReply{node: second, err: errors.New("silent")}, "2 1 [{set 2}] [n2]"},
 		{"its return is no burst", counted("n1", 950, 15), counted("n2", 9000, 0), "0 2 [] []"},
 		{"a reset", counted("n1", 10, 0), counted("n2", 9000, 20), "6 2 [{set 4} {get 2}] []"},
-		{"an older release", counted("n1", 10, 0), valkeyReply{node: second, value: &advice.Activity{}}, "0 1 [] [n2]"},
 		{"no port", counted("n1", 10, 0), valkeyReply{node: second}, "0 1 [] []"},
 	} {
 		now = now.Add(sampleInterval)
@@ -41,7 +40,7 @@ func TestTrafficSumsTheNodes(t *testing.T) {
 			t.Errorf("%s: got %s, want %s", step.name, got, step.want)
 		}
 	}
-	if points := tr.points(); len(points) != 6 || points[0].CommandRate != 31 {
+	if points := tr.points(); len(points) != 5 || points[0].CommandRate != 31 {
 		t.Errorf("the chart has %+v", points)
 	}
 }

@@ -391,7 +391,7 @@ interface Valkey {
       connections: number;
       clients: ValkeyClient[] | null;
       unsupported: Record<string, number> | null;
-      refused?: ValkeyRefusal[] | null;
+      refused: ValkeyRefusal[] | null;
       requires: { tls: boolean; clientCertificate: boolean; password: boolean; user: boolean };
     } | null;
   }[];

@@ -74,7 +74,7 @@ var lengthCommands = map[proto.KeyType]string{
 	proto.KeyString: "strlen", proto.KeyList: "llen", proto.KeySet: "scard", proto.KeySortedSet: "zcard", proto.KeyHash: "hlen",
 }
 
-// describe returns the key's row in a listing. The length is unknown if the key has just changed its type, or below feature level 3.
+// describe returns the key's row in a listing. The length is unknown if the key has just changed its type.
 func (r keyReader) describe(info proto.KeyInfo, call *server.Call) key {
 	k := key{Name: r.name, Path: escape(r.name), Type: info.Type.String(), Readable: call.Principal().Allows(server.Receive, r.name)}
 	if info.TTL >= 0 {

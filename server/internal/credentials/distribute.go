@@ -89,7 +89,7 @@ func (s *Store) serveLoad(table []byte) ([]byte, error) {
 }
 
 // has reports whether a member has every change of a table that was committed before the call. For one
-// that cannot load it on request, such as an older release, its replica decides.
+// that cannot load it on request, as while it starts, its replica decides.
 func (s *Store) has(ctx context.Context, member, table string) bool {
 	if err := s.load(ctx, member, table); errs.CodeOf(err) != errs.Precondition {
 		return err == nil

@@ -66,7 +66,7 @@ func (s *Store) Persist(table *access.Table) {
 }
 
 // follow saves each change. The leader also distributes each revocation, because no request does so for
-// one that came from another cell or an older release.
+// one that came from another cell.
 func (s *Store) follow(t *savedTable) {
 	var previous access.Credentials
 	var retry <-chan time.Time

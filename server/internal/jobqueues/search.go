@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/syncutil"
@@ -113,7 +112,7 @@ func (s *search) scan(proceed func() bool) bool {
 		for cursor := uint64(0); ; {
 			a, err := s.Node.StaleQuery(proto.Query{Kind: proto.QueryScan, DB: db, Stream: &proto.StreamQuery{Cursor: cursor, Count: keysPerStep}})
 			if err != nil {
-				return db > 0 && s.Node.Status().Level < feature.Level3 // these levels have only database 0
+				return false
 			}
 			for _, key := range a.Stream.Keys {
 				for _, f := range frameworks {

@@ -32,11 +32,11 @@ func Forbidden(access auth.Access, topic string) *errs.Error {
 // Authorize authenticates the client, checks its access to x.Topic, and counts the request. Without an Authorizer it allows
 // everything.
 func (x *Context) Authorize(scope auth.Access) *errs.Error {
-	if x.cells != nil {
+	if x.Cells != nil {
 		var err error
-		x.R, err = x.cells.Admit(x.W.Header(), x.R, x.Topic, x.Needs)
+		x.R, err = x.Cells.Admit(x.W.Header(), x.R, x.Topic, x.Needs)
 		if err == nil && x.Needs == need.Stale { // a stale query has no context for a deferred check
-			err = x.tokens.awaitWhile(x.R.Context(), x.Start, x.cells.Forwards)
+			err = x.tokens.awaitWhile(x.R.Context(), x.Start, x.Cells.Forwards)
 		}
 		if err != nil {
 			return errs.From(err)
@@ -88,8 +88,6 @@ func (x *Context) CountPublish(n int) *errs.Error {
 // refund returns the bytes of a rejected publish to the token's daily quota.
 func (x *Context) refund() {
 	if use := x.metered; use.Bytes > 0 && use.Limits.BytesPerDay > 0 {
-		// Mark the usage as a refund (Back) and not as a publish. A leader of an older release ignores the refund flag, and would otherwise
-		// count a second publish.
 		x.metered, use.Back, use.Publish = auth.Use{}, true, false
 		_ = x.count(use)
 	}
@@ -119,8 +117,7 @@ func (x *Context) count(use auth.Use) *errs.Error {
 
 // askMeter asks the leader to count a token's usage against its limits. ok is false if there is no leader or it did not respond.
 func (x *Context) askMeter(use *auth.Use) (v auth.Verdict, ok bool) {
-	b, ok := x.Backend.(leaderAsker)
-	if !ok {
+	if x.Cluster == nil {
 		return v, false
 	}
 	question, err := json.Marshal(use)
@@ -129,7 +126,7 @@ func (x *Context) askMeter(use *auth.Use) (v auth.Verdict, ok bool) {
 	}
 	ctx, cancel := context.WithTimeout(x.R.Context(), MeterTimeout)
 	defer cancel()
-	answer, err := b.AskLeader(ctx, limits.MeterSubject, question)
+	answer, err := x.Cluster.AskLeader(ctx, limits.MeterSubject, question)
 	if err == nil {
 		err = json.Unmarshal(answer, &v)
 	}

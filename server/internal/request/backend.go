@@ -18,44 +18,6 @@ type Backend interface {
 	Status() raft.Status
 }
 
-// leaderAsker is a Backend that can pass a request to the HTTP server on the leader.
-type leaderAsker interface {
-	OnAsk(subject string, answer func(question []byte) ([]byte, error))
-	AskLeader(ctx context.Context, subject string, question []byte) ([]byte, error)
-}
-
-// StaleReader is a Backend that can read its own state without asking the leader.
-type StaleReader interface {
-	StaleQuery(q proto.Query) (proto.Answer, error)
-}
-
-// Leveled is a Backend that has a feature level: a cluster has one, the gateway does not.
-type Leveled interface{ FeatureLevel() uint32 }
-
-var (
-	_ leaderAsker = (*raft.Node)(nil)
-	_ StaleReader = (*raft.Node)(nil)
-	_ Leveled     = (*raft.Node)(nil)
-)
-
-// NeedKeys returns an error unless the backend's feature level supports message keys. what names the feature in the error.
-func (env *Env) NeedKeys(what string) *errs.Error { return env.NeedLevel(proto.KeyLevel, what) }
-
-// NeedLevel returns an error unless the backend has reached a feature level. what names the feature that needs it.
-func (env *Env) NeedLevel(need uint32, what string) *errs.Error {
-	b, ok := env.Backend.(Leveled)
-	if !ok {
-		return errs.New(errs.Unsupported, "the gateway does not support %s", what).WithHint("omit it, or use a Tercet cluster")
-	}
-	switch level := b.FeatureLevel(); {
-	case level == 0:
-		return errs.New(errs.NoLeader, "this node has not joined its cluster yet")
-	case level < need:
-		return errs.New(errs.Unsupported, "%s needs feature level %d, and the cluster is at %d: upgrade all nodes, then run tercet cluster finalize", what, need, level)
-	}
-	return nil
-}
-
 // Propose applies a command under the request timeout. It returns the engine's rejection as an error.
 func (x *Context) Propose(p raft.Proposal) (raft.Reply, *errs.Error) {
 	p.Timeout = x.RequestTimeout
@@ -96,18 +58,13 @@ func (x *Context) ResultError(r *proto.Result) *errs.Error {
 	return e
 }
 
-// openCellReader is a backend that can read a topic without its draining cells.
-type openCellReader interface {
-	QueryOpen(ctx context.Context, q proto.Query) (proto.Answer, error)
-}
-
 // Query reads the engine's state. A GET with ?stale=true reads this node's copy, which needs no quorum and may lack recent changes.
 func (x *Context) Query(ctx context.Context, q proto.Query) (answer proto.Answer, e *errs.Error) {
 	var err error
-	if b, ok := x.Backend.(StaleReader); ok && x.Needs.Alone() && x.R.URL.Query().Get("stale") == "true" {
-		answer, err = b.StaleQuery(q)
-	} else if b, ok := x.cells.(openCellReader); ok && x.Op.Publishes() && q.Kind == proto.QueryTopic { // it needs the settings, not the counts
-		answer, err = b.QueryOpen(ctx, q)
+	if x.Cluster != nil && x.Needs.Alone() && x.R.URL.Query().Get("stale") == "true" {
+		answer, err = x.Cluster.StaleQuery(q)
+	} else if x.Cells != nil && x.Op.Publishes() && q.Kind == proto.QueryTopic { // it needs the settings, not the counts
+		answer, err = x.Cells.QueryOpen(ctx, q)
 	} else {
 		answer, err = x.Backend.Query(ctx, q)
 	}

@@ -22,13 +22,14 @@ import (
 	"tercet.dev/tercet/raft/access/need"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/wire"
-	"tercet.dev/tercet/server/wire/cellhttp"
 )
 
-// Env is the state that all requests of one server share. Set the exported fields, then call Init.
+// Env is the state that all requests of one server share. Set the fields up to Drained, then call Init.
 type Env struct {
 	Backend Backend
-	Log     hclog.Logger
+	// Credentials distributes changes of the stored tokens to the other nodes. It may be nil.
+	Credentials access.Store
+	Log         hclog.Logger
 	// Authorizer is nil if every request is allowed.
 	Authorizer Authorizer
 	// RequestTimeout bounds the wait for a command's result. TransferGrace is the time that a client gets before the minimum transfer rate
@@ -40,8 +41,11 @@ type Env struct {
 	// Drained is a context that is cancelled when the server begins its graceful shutdown.
 	Drained context.Context
 
-	// cells is Backend, if that can be one of several cells.
-	cells    cellhttp.Backend
+	// Init sets each of these to Backend, if that is of the kind. Cluster is nil at the gateway.
+	Cluster Cluster
+	Cells   Cells
+	Gateway Gateway
+
 	tokens   storedTokens
 	meters   auth.Meters
 	sealer   atomic.Pointer[cachedSealer]
@@ -63,9 +67,9 @@ func (env *Env) Init() {
 	if a, ok := env.Authorizer.(reloader); ok {
 		env.tokens = storedTokens{a, access.NewLease(a.Reload), env}
 	}
-	env.cells, _ = env.Backend.(cellhttp.Backend)
-	if b, ok := env.Backend.(leaderAsker); ok {
-		b.OnAsk(limits.MeterSubject, env.meters.Answer)
+	env.classify()
+	if env.Cluster != nil {
+		env.Cluster.OnAsk(limits.MeterSubject, env.meters.Answer)
 	}
 }
 
@@ -136,8 +140,8 @@ func (x *Context) RequestID() string {
 
 // NoteUnavailable names in the response the cells of x.Topic that are down.
 func (x *Context) NoteUnavailable() {
-	if x.cells != nil {
-		x.cells.NoteUnavailable(x.W.Header(), x.Topic)
+	if x.Cells != nil {
+		x.Cells.NoteUnavailable(x.W.Header(), x.Topic)
 	}
 }
 

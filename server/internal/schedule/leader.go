@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"time"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 )
@@ -122,9 +121,6 @@ func (s *Scheduler) answerFlush([]byte) ([]byte, error) {
 
 // due implements server.Extension.Due. Until the leader has answered, it holds the clock.
 func (s *Scheduler) due(ctx context.Context) (time.Duration, bool) {
-	if s.backend.FeatureLevel() < feature.Level4 {
-		return 0, false
-	}
 	var wait *time.Duration
 	if raw, err := s.backend.AskLeader(ctx, flushSubject, nil); err != nil || json.Unmarshal(raw, &wait) != nil {
 		return 0, true

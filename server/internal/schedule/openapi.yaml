@@ -23,7 +23,7 @@ paths:
       tags: [schedules]
       operationId: putSchedule
       summary: Creates or replaces a schedule. It is safe to repeat.
-      description: Needs admin and publish for the topic, and admin for the previous topic. 501 below feature level 4, and 412 at the limit of 10,000 schedules.
+      description: Needs admin and publish for the topic, and admin for the previous topic. 412 at the limit of 10,000 schedules.
       parameters:
         - {name: dryRun, in: query, schema: {type: boolean}, description: Validates and reports the change without making it.}
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/ScheduleSpec"}}}}

@@ -28,12 +28,12 @@ type record struct {
 	Paused bool `json:"paused,omitempty"`
 	// Cursor is the time up to which all ticks have been published or passed over. Only a reset of the date lowers it.
 	Cursor time.Time `json:"cursor"`
-	// Early has the ticks after the cursor that may have been published while the date was ahead, from feature level 7.
+	// Early has the ticks after the cursor that may have been published while the date was ahead.
 	Early []span `json:"early,omitempty"`
 	// LastDue is the due time of the last tick that was published.
 	LastDue   time.Time `json:"lastDue,omitzero"`
 	CreatedAt time.Time `json:"createdAt"`
-	// Failure is the error of the last attempt to publish a tick, from feature level 5. A published
+	// Failure is the error of the last attempt to publish a tick. A published
 	// tick clears it.
 	Failure string `json:"failure,omitempty"`
 
@@ -144,9 +144,6 @@ func documents(ctx context.Context, b Backend, after string) iter.Seq2[*proto.St
 		}
 	}
 }
-
-// topicChecker is a Backend that cannot publish ticks to every topic.
-type topicChecker interface{ CheckSchedule(topic string) error }
 
 // Of returns the name of a schedule that publishes to the topic, or to any topic if that is empty. It is "" if there is none.
 func Of(ctx context.Context, b Backend, topic string) (string, error) {

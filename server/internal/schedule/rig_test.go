@@ -79,7 +79,7 @@ func newRig(t testing.TB) *rig {
 func rigOf(t testing.TB, node *raft.Node) *rig {
 	t.Helper()
 	r := &rig{t: t, node: &hooked{Node: node}}
-	r.s = New(r.node, hclog.NewNullLogger())
+	r.s = New(r.node, nil, hclog.NewNullLogger())
 	r.url, r.Client = r.serve(server.Options{}, "")
 	return r
 }

@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"strconv"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -166,8 +165,8 @@ func (s *Scheduler) servePut(c *server.Call) (int, any, error) {
 	if err == nil {
 		err = d.checkRetention(c.Context(), s.backend)
 	}
-	if cells, ok := s.backend.(topicChecker); ok && err == nil {
-		err = cells.CheckSchedule(d.Topic)
+	if s.checkTopic != nil && err == nil {
+		err = s.checkTopic(d.Topic)
 	}
 	if err != nil {
 		return 0, nil, err
@@ -180,9 +179,6 @@ func (s *Scheduler) put(c *server.Call, d definition, spec *wire.ScheduleSpec, d
 	old, err := s.lookUp(c, server.Admin)
 	if err != nil {
 		return 0, nil, err
-	}
-	if s.backend.FeatureLevel() < feature.Level4 {
-		return 0, nil, errs.New(errs.Unsupported, "schedules need feature level %d: upgrade all nodes, then run tercet cluster finalize", feature.Level4)
 	}
 	leader, err := s.askStatus(c.Context(), c.Param("name"))
 	if err != nil {
@@ -316,7 +312,7 @@ func (s *Scheduler) serveList(c *server.Call) (int, any, error) {
 		records, names, size = append(records, r), append(names, r.name), size+len(doc.Value)
 	}
 	if len(records) == 0 {
-		return http.StatusOK, out, nil // a leader of an older release cannot answer askStatus
+		return http.StatusOK, out, nil
 	}
 	leader, err := s.askStatus(c.Context(), names...)
 	if err != nil {

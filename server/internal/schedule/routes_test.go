@@ -12,10 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
 	"go.yaml.in/yaml/v3"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -201,26 +199,6 @@ func TestScopes(t *testing.T) {
 		if got := strings.Join(allowed, " "); got != c.allowed {
 			t.Errorf("%s may %q, want %q", c.scopes, got, c.allowed)
 		}
-	}
-}
-
-type levelThree struct{ Backend }
-
-func (levelThree) FeatureLevel() uint32 { return feature.Level3 }
-
-func TestBelowLevelFour(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	r.s = New(levelThree{r.node}, hclog.NewNullLogger())
-	_, c := r.serve(server.Options{}, "")
-	if _, err := c.PutSchedule(t.Context(), "s", wire.ScheduleSpec{Topic: "t", Cron: "@daily"}, false); codeOf(err) != errs.Unsupported {
-		t.Errorf("create: %v", err)
-	}
-	if all, err := c.Schedules(t.Context()); err != nil || len(all) > 0 {
-		t.Errorf("list: %v, %v", all, err)
-	}
-	if _, holds := r.s.due(t.Context()); holds {
-		t.Error("the virtual clock waits for a leader that may have no scheduler")
 	}
 }
 

@@ -14,7 +14,6 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/time/rate"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
@@ -30,7 +29,6 @@ type Backend interface {
 	OnAsk(subject string, answer func(question []byte) ([]byte, error))
 	AskLeader(ctx context.Context, subject string, question []byte) ([]byte, error)
 	WallTime() time.Time
-	FeatureLevel() uint32
 	Secret() []byte
 }
 
@@ -53,9 +51,10 @@ const (
 
 // A Scheduler serves /v1/schedules on every node, and publishes the ticks while its node is the leader.
 type Scheduler struct {
-	backend Backend
-	log     hclog.Logger
-	metrics *metrics
+	backend    Backend
+	checkTopic func(topic string) error
+	log        hclog.Logger
+	metrics    *metrics
 	// warnings limits the log lines about failed ticks.
 	warnings rate.Sometimes
 	// flushes asks Run for a pass at once. Run closes the channel that it receives when the pass is done.
@@ -82,8 +81,10 @@ type timer struct {
 func (t timer) failing() bool { return t.failure != "" && !t.at.IsZero() }
 
 // New returns a Scheduler, which publishes nothing until Run is called.
-func New(b Backend, log hclog.Logger) *Scheduler {
-	s := &Scheduler{backend: b, log: log, metrics: newMetrics(), warnings: rate.Sometimes{Interval: time.Second}, flushes: make(chan chan struct{})}
+// checkTopic, unless it is nil, refuses a topic that cannot have a schedule.
+func New(b Backend, checkTopic func(topic string) error, log hclog.Logger) *Scheduler {
+	s := &Scheduler{backend: b, checkTopic: checkTopic, log: log, metrics: newMetrics(),
+		warnings: rate.Sometimes{Interval: time.Second}, flushes: make(chan chan struct{})}
 	b.OnAsk(statusSubject, s.answerStatus)
 	b.OnAsk(failingSubject, s.answerFailing)
 	b.OnAsk(flushSubject, s.answerFlush)
@@ -267,9 +268,6 @@ func (s *Scheduler) backOff(name string, t timer, err error) timer {
 // storeFailure writes a timer's failure to its record, so that it survives edits and changes of leader,
 // and returns the timer's new revision. If that fails, the next failed attempt tries again.
 func (s *Scheduler) storeFailure(ctx context.Context, name string, t timer) uint64 {
-	if s.backend.FeatureLevel() < feature.Level5 {
-		return t.revision
-	}
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	failure := fmt.Sprintf("%.*s", failureRunesMax, t.failure)

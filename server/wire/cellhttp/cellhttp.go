@@ -4,10 +4,7 @@ package cellhttp
 
 import (
 	"crypto/rand"
-	"net/http"
 	"strings"
-
-	"tercet.dev/tercet/raft/access/need"
 )
 
 const (
@@ -31,18 +28,3 @@ func GenerateKey() string { return generatedPrefix + rand.Text() }
 
 // Generated reports whether an idempotency key begins with one from GenerateKey.
 func Generated(key string) bool { return strings.HasPrefix(key, generatedPrefix) }
-
-// Backend is implemented by a server backend that can be one of several cells.
-type Backend interface {
-	// Admit runs before authentication, and fails if this cell knows that its tokens are out of date.
-	// It returns the request to serve. topic is the one in the path, or "".
-	Admit(response http.Header, r *http.Request, topic string, needs need.Need) (*http.Request, error)
-	// DebounceWarning says why a message of the topic may not replace the previous one with its debounce key, or returns "".
-	DebounceWarning(topic string) string
-	// EpochPrefix returns the start of the ID of a publish that is handed to another region.
-	EpochPrefix(topic string) string
-	// Forwards reports whether this node can send requests to other cells.
-	Forwards() bool
-	// NoteUnavailable sets HeaderUnavailable if a cell of the topic is down.
-	NoteUnavailable(response http.Header, topic string)
-}

@@ -12,7 +12,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
@@ -86,7 +85,7 @@ func (p *planner) checkApplication(ctx context.Context) error {
 		return nil
 	case p.application.HandOver:
 		return fmt.Errorf("handOver needs the application's record: %w", err)
-	case isNotFound(err), errors.Is(err, errs.Of(errs.Unsupported)): // the cluster's upgrade is not finalized
+	case isNotFound(err): // the gateway has no such route
 	case refused && (refusal.Status == http.StatusForbidden || refusal.Status == http.StatusRequestEntityTooLarge):
 		p.warn("WARNING: the deployments of %q are not recorded, so the rules of docs/rollouts.md do not apply: %v", p.source, err)
 	default:

@@ -229,7 +229,7 @@ func (p *planner) planSchedules(ctx context.Context) ([]scheduleChange, error) {
 		return nil, nil
 	}
 	existing, err := p.cl.Schedules(ctx)
-	if err != nil && !isNotFound(err) { // an older release has no such route, and no schedules
+	if err != nil && !isNotFound(err) { // the gateway has no such route, and no schedules
 		return nil, err
 	}
 	unwanted := map[string]wire.Schedule{}

@@ -2,13 +2,11 @@ package clientcmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
 )
@@ -156,21 +154,11 @@ func (p *planner) pruneSubscription(ctx context.Context, s *wire.Subscription, b
 	if dryRun || retire && s.Retiring {
 		return change, nil
 	}
-	switch err := remove(ctx, s.ID); {
-	case retire && (isNotFound(err) || errors.Is(err, errs.Of(errs.Unsupported))):
-		if _, err := p.cl.Subscription(ctx, s.ID); isNotFound(err) { // it has retired since it was listed
-			return "deleted", nil
-		}
-		if s.DeploymentID == "" && leftBehind(ctx, p.cl, s.ID) == "" {
-			return "deleted", p.cl.DeleteSubscription(ctx, s.ID)
-		}
-		p.warn("WARNING: %s stays, because the cluster's upgrade is not finalized; prune again once it has no messages left", s.ID)
-		return "unchanged", nil
-	case isNotFound(err):
-		return change, nil
-	default:
-		return change, err
+	err := remove(ctx, s.ID)
+	if isNotFound(err) { // it has retired since it was listed
+		return "deleted", nil
 	}
+	return change, err
 }
 
 // leftBehind describes the messages that deleting a subscription would leave, or returns "" for none.
@@ -180,7 +168,7 @@ func leftBehind(ctx context.Context, cl *api.Client, id string) string {
 	defer cancel()
 	left, err := cl.DrainSubscription(ctx, id)
 	switch {
-	case left.Drained, isNotFound(err): // an older release cannot tell
+	case left.Drained, isNotFound(err):
 		return ""
 	case err != nil:
 		return fmt.Sprintf("%s may leave messages behind, which cannot be counted now: %v", id, err)

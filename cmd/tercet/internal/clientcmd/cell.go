@@ -111,7 +111,7 @@ func (a *app) cellAddCommand() *cobra.Command {
 		Use:   "add URL[,URL...]",
 		Short: "Add a running cluster as a cell",
 		Long: `Creates a token at --server and presents it to the cluster whose nodes are at the URLs. That cluster must be
-new, without topics or keys, and both need feature level 4. Their nodes must reach each other's peer ports.
+new, without topics or keys, and not below the other cells' feature level. Their nodes must reach each other's peer ports.
 
 Repeating the command changes nothing. It also attaches a cell again after a restore or recovery; for the
 first cell, --server and URL are both that cell.

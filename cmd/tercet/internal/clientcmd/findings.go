@@ -49,9 +49,6 @@ func fetchPlan(ctx context.Context, cl *api.Client, r wire.PlanRequest, warn war
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	plan, err := cl.Plan(ctx, r)
-	if isNotFound(err) {
-		err = errors.New("the node runs a release without the planner")
-	}
 	if err != nil {
 		warn("WARNING: the plan is incomplete, so repeated and unhandled messages are not reported: %v", err)
 	}
@@ -66,7 +63,7 @@ func (p *planner) announce(ctx context.Context, strict bool) error {
 		p.warn("keep a retiring deployment running until its requests have ended and `tercet subscription drain DEPLOYMENT` succeeds")
 	}
 	if !ok || slices.ContainsFunc(plan.Findings, func(f wire.Finding) bool { return f.Kind == wire.FindingIncomplete }) {
-		strict = strict && plan.ErrorsCertain
+		strict = strict && ok
 		p.unplanned = true
 		p.warnOfRenames()
 	}

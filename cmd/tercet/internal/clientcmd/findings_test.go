@@ -9,7 +9,6 @@ import (
 	"net/url"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
@@ -304,19 +303,15 @@ func TestPlanThatIsMissingWarnsAndProceeds(t *testing.T) {
 
 func TestPlanWithAFailedRead(t *testing.T) {
 	s := newSite(t)
-	var certain atomic.Bool
 	node, _ := url.Parse(s.url)
 	s.url = serveApp(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/v1/plan" {
-			fmt.Fprintf(w, `{"findings": [{"kind": "unhandled", "severity": "error", "message": "no ticks"}, {"kind": "incomplete"}],
-				"errorsCertain": %t}`, certain.Load())
+			fmt.Fprint(w, `{"findings": [{"kind": "unhandled", "severity": "error", "message": "no ticks"}, {"kind": "incomplete"}]}`)
 			return
 		}
 		r.Close = true
 		httputil.NewSingleHostReverseProxy(node).ServeHTTP(w, r)
 	})
-	s.apply(s.manifest("a", "null", "orders"), "--prune", true, "WARNING: no ticks", "1 created")
-	certain.Store(true)
 	s.apply(s.manifest("a", "null", "orders"), "--prune", false, "REFUSED: no ticks")
 }
 
@@ -365,9 +360,7 @@ func TestIdenticalAppliesAllSucceed(t *testing.T) {
 		var all sync.WaitGroup
 		for range 16 {
 			all.Go(func() {
-				if said := s.apply(manifest, "--prune", true); strings.Contains(said, "not finalized") {
-					t.Error(said)
-				}
+				s.apply(manifest, "--prune", true)
 			})
 		}
 		all.Wait()

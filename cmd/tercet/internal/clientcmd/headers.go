@@ -13,7 +13,7 @@ import (
 // manifestHeaders are the headers that an entry's pushes carry.
 type manifestHeaders map[string]secret
 
-// read returns wire.Subscription.Headers. It is nil without any, because a node of release 0.7.0 refuses the field.
+// read returns wire.Subscription.Headers. It is nil without any.
 func (h manifestHeaders) read(file, dir string, getenv func(string) (string, bool)) (*map[string]string, error) {
 	if len(h) == 0 {
 		return nil, nil

@@ -44,12 +44,8 @@ func (a *app) verb(use, short, long, example string, args cobra.PositionalArgs, 
 func printTopics(w io.Writer, list []wire.Topic) error {
 	rows := [][]string{{"TOPIC", "STORED", "DELAYED", "GROUPS", "OLDEST", "STATE", "SIZE"}}
 	for _, t := range list {
-		stored := t.Stored
-		if stored == 0 && t.OldestAt != "" { // the server predates the field
-			stored = t.NextOffset - t.FirstOffset
-		}
-		rows = append(rows, []string{printable(t.Name), strconv.FormatUint(stored, 10), strconv.FormatUint(t.Delayed, 10), strconv.Itoa(t.Groups), t.OldestAt, stateOf(t.Settings.Paused),
-			cli.OrUnknown(t.StoredBytes > 0 || stored+t.Delayed == 0, cli.SizeText(int64(t.StoredBytes)))})
+		rows = append(rows, []string{printable(t.Name), strconv.FormatUint(t.Stored, 10), strconv.FormatUint(t.Delayed, 10), strconv.Itoa(t.Groups), t.OldestAt, stateOf(t.Settings.Paused),
+			cli.OrUnknown(t.StoredBytes > 0 || t.Stored+t.Delayed == 0, cli.SizeText(int64(t.StoredBytes)))})
 	}
 	return cli.Table(w, rows)
 }

@@ -114,7 +114,7 @@ func (a *app) showWithRoute(ctx context.Context, cl *api.Client, topic string, r
 	if unavailable(err) {
 		return err // the next request would wait as long again
 	}
-	withCells := err == nil // an error is from an older release, or read meets it too
+	withCells := err == nil // an error is from the gateway, or read meets it too
 	if withCells && route.Epoch == 0 {
 		all, _ := cl.Cells(ctx) // the token may lack the monitor scope
 		withCells = len(all.Cells) > 0

@@ -13,7 +13,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft/repairlog"
 	"tercet.dev/tercet/server/api"
@@ -52,9 +51,6 @@ a node could not be checked.`,
 				get = func(ctx context.Context) (wire.Scrubs, error) { return a.runScrubs(ctx, cl) }
 			}
 			s, err := get(ctx)
-			if errors.Is(err, errs.Of(errs.NotFound)) {
-				return cli.WithExit(cli.ExitUnavailable, errors.New("the node runs an older release, which cannot scrub; upgrade it, or name an upgraded node with --server"))
-			}
 			if err != nil {
 				return err
 			}

@@ -42,7 +42,7 @@ func startSecured(t *testing.T) string {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
-	wg.Go(func() { tokens.Follow(ctx, node, hclog.NewNullLogger()) })
+	wg.Go(func() { tokens.Follow(ctx, node, nil, hclog.NewNullLogger()) })
 	t.Cleanup(func() { cancel(); wg.Wait() })
 	srv, err := server.New(server.Options{Backend: node, Authorizer: tokens})
 	if err != nil {

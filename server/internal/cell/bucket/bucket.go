@@ -50,8 +50,7 @@ func (g Group) Take(ctx context.Context, n *network.Network, home route.Cell, mo
 	return askTokens.AskLeader(ctx, n, home, request{g, most})
 }
 
-// Read returns a group's replicated buckets in a cell. Those of a missing group are unused, and so are
-// those in a release that does not report them.
+// Read returns a group's replicated buckets in a cell. Those of a missing group are unused.
 func Read(ctx context.Context, n *network.Network, cell route.Cell, topic, group string) (seal.Rates, error) {
 	if !n.Up(cell) {
 		return seal.Rates{}, network.Unavailable(cell)

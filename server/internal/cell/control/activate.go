@@ -53,11 +53,11 @@ func (c *Control) activate(ctx context.Context, cell route.Cell) error {
 	}
 	err := level4{c}.catchUp(ctx, cell)
 	if err == nil {
-		err = c.controller().bringUpToDate(ctx, cell)
+		err = c.bringUpToDate(ctx, cell)
 	}
 	// The root may have taken messages of the topics that it did not know were there.
 	if err == nil && cell != route.Root && (m.Returned || len(m.Former) > 0) {
-		err = c.controller().bringUpToDate(ctx, route.Root)
+		err = c.bringUpToDate(ctx, route.Root)
 	}
 	if err != nil {
 		return err
@@ -108,7 +108,7 @@ func (c *Control) serveConverge(ctx context.Context, _ bool) (strays []string, e
 }
 
 // bringUpToDate has a cell converge, and makes it a holder of every topic of which it has messages.
-func (c versioned) bringUpToDate(ctx context.Context, cell route.Cell) error {
+func (c *Control) bringUpToDate(ctx context.Context, cell route.Cell) error {
 	if err := c.advancePastSeals(ctx, cell); err != nil {
 		return err
 	}
@@ -135,7 +135,7 @@ func (c versioned) bringUpToDate(ctx context.Context, cell route.Cell) error {
 
 // advancePastSeals raises the root's versions above the routes that a cell has released or given
 // up. A restored root may not know of those.
-func (c versioned) advancePastSeals(ctx context.Context, cell route.Cell) error {
+func (c *Control) advancePastSeals(ctx context.Context, cell route.Cell) error {
 	documents, err := c.net.Read(ctx, cell, seal.Table, "")
 	if err != nil {
 		return err
@@ -188,11 +188,11 @@ func (c *Control) reattachRoot(ctx context.Context, request joinRequest) (*netwo
 		if former = append(former, s.Caller...); v.Is(network.Detached) && len(s.Caller) > 0 && slices.Contains(s.Reaches, s.Caller[0]) {
 			return nil, errStillRunning(route.Root)
 		}
-		if err := checkLevel(request.Level, network.Installation{Versioned: s.Versioned, MinLevel: s.MinLevel}); err != nil {
+		if err := checkLevel(request.Level, network.Installation{MinLevel: s.MinLevel}); err != nil {
 			return nil, err
 		}
 	}
-	if err := c.controller().stampBackup(ctx, v); err != nil {
+	if err := c.stampBackup(ctx, v); err != nil {
 		return nil, err
 	}
 	_, err = c.editMember(ctx, route.Root, func(m *network.Member) error {
@@ -237,13 +237,13 @@ func (c *Control) resumeRoot(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := c.controller().repeatReleases(ctx, v.Cells[1:]); err != nil {
+	if err := c.repeatReleases(ctx, v.Cells[1:]); err != nil {
 		return err
 	}
 	if err := c.skipVersions(ctx); err != nil {
 		return err
 	}
-	if err := c.controller().handOver(ctx); err != nil { // a cell may not have connected to the new addresses yet
+	if err := c.handOver(ctx); err != nil { // a cell may not have connected to the new addresses yet
 		c.log.Info("cannot resume the first cell yet", "error", err)
 		return nil
 	}

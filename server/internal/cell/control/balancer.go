@@ -68,7 +68,7 @@ func isConnected(clusterID string, nodes []*network.Status) (led bool) {
 	for _, s := range nodes {
 		if s.ClusterID == clusterID {
 			led = led || s.Leader
-		} else if s.Ready && s.Reaches != nil && !slices.Contains(s.Reaches, clusterID) {
+		} else if s.Ready && !slices.Contains(s.Reaches, clusterID) {
 			return false
 		}
 	}

@@ -34,7 +34,7 @@ func (c *Control) Change(ctx context.Context, topic, reason string, plan Plan) (
 	if err := c.net.Allows(ctx, network.Serve); err != nil {
 		return nil, err
 	}
-	_ = c.raiseLevel(ctx) // the route gets its desired state later
+	_ = c.raiseLevel(ctx) // the root's leader tries again
 	return c.edit(context.WithoutCancel(ctx), topic, func(e *edit) error {
 		if e.Unfinished() {
 			if err := e.finish(); overtaken(err) || err != nil && !e.Unfinished() {

@@ -99,11 +99,11 @@ func (e *edit) configure(request context.Context, command proto.Command, implici
 		}
 		return out, err
 	}
+	if !validAt(e.c.net.View().Level(), command) {
+		return out, errs.New(errs.Unsupported, "a setting needs a feature level that not every cell has reached").
+			WithHint("upgrade every cell, then run tercet cluster finalize")
+	}
 	if isGroup {
-		if set.Settings != nil && !settings.ValidGroup(e.c.net.View().Level(), set.Settings, set.Also) {
-			return out, errs.New(errs.Unsupported, "a setting needs a feature level that not every cell has reached").
-				WithHint("upgrade every cell, then run tercet cluster finalize")
-		}
 		if err := checkSize(trial, routeReserve); err != nil && !set.Seek {
 			return out, err
 		}
@@ -173,6 +173,17 @@ func (e *edit) configure(request context.Context, command proto.Command, implici
 	}
 	out.mayDrop = len(out.Pending) > 0 && before.TopicSettings().DropAcknowledged
 	return out, nil
+}
+
+// validAt reports whether a feature level has the settings of a command.
+func validAt(level uint32, command proto.Command) bool {
+	switch c := command.(type) {
+	case *proto.GroupSet:
+		return c.Settings == nil || settings.ValidGroup(level, c.Settings, c.Also)
+	case *proto.TopicSet:
+		return c.Settings == nil || settings.Topics.Accepts(level, c.Settings, c.Settings.Extra, c.Also)
+	}
+	return true
 }
 
 // addsExclusion reports whether a change excludes a further deployment. old is nil for a new group.

@@ -123,7 +123,7 @@ func (c *Control) Run(ctx context.Context) {
 	repeat("finish the changes of routes", tickEvery, 0, rootLeader, (&finisher{c, map[string]sighting{}, &running}).pass)
 	repeat("check the draining cells", sweepEvery, 0, rootLeader, c.sweep)
 	repeat("upgrade the routes", sweepEvery, 0, rootLeader, c.upgradeRoutes)
-	repeat("free the unused routes", sweepEvery, 0, rootLeader, func(ctx context.Context, v *network.View) error { return c.controller().free(ctx, v) })
+	repeat("free the unused routes", sweepEvery, 0, rootLeader, c.free)
 	repeat("forget the old stream readers", readerRefresh, 0, rootLeader, c.expireReaders)
 	repeat("drain the cells", sweepEvery, 0, rootLeader, (&evacuator{c, map[string]time.Time{}}).pass)
 	repeat("balance the cells", balanceEvery, 0, rootLeader, (&balancer{c: c}).pass)

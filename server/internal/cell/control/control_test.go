@@ -75,11 +75,10 @@ func TestTopicsMoveOnlyToAConnectedCell(t *testing.T) {
 		nodes []*network.Status
 		want  bool
 	}{
-		"all reach it":           {[]*network.Status{leader, follower, other(true, "a")}, true},
-		"its leader is unseen":   {[]*network.Status{follower, other(true, "a")}, false},
-		"a link is cut":          {[]*network.Status{leader, other(true, "c")}, false},
-		"a node serves nothing":  {[]*network.Status{leader, other(false, "c")}, true},
-		"a node does not report": {[]*network.Status{leader, other(true)}, true},
+		"all reach it":          {[]*network.Status{leader, follower, other(true, "a")}, true},
+		"its leader is unseen":  {[]*network.Status{follower, other(true, "a")}, false},
+		"a link is cut":         {[]*network.Status{leader, other(true, "c")}, false},
+		"a node serves nothing": {[]*network.Status{leader, other(false, "c")}, true},
 	} {
 		if got := isConnected("a", c.nodes); got != c.want {
 			t.Errorf("%s: %v", name, got)

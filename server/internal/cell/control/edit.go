@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/errs"
@@ -106,9 +105,7 @@ func (e *edit) save() error {
 	}
 	if e.Version++; e.Desired.Active() {
 		e.Desired.SetHolders(e.Version, e.Holders())
-		if e.Desired.Checksum = 0; e.c.net.View().Level() >= feature.Level6 {
-			e.Desired.Checksum = e.Desired.Sum()
-		}
+		e.Desired.Checksum = e.Desired.Sum()
 	}
 	stored, err := e.c.net.PutRoute(e.ctx, e.stored, e.Clone())
 	switch errs.CodeOf(err) {

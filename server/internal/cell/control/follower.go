@@ -41,7 +41,7 @@ func (f *follower) pass(ctx context.Context, v *network.View) (err error) {
 		own := c.net.Status()
 		for _, table := range c.net.Tables() {
 			switch since := f.differs[table]; {
-			case !c.controller().outdated(table, own, root):
+			case !outdated(table, own, root):
 				delete(f.differs, table)
 			case since.IsZero():
 				f.differs[table] = time.Now()

@@ -15,7 +15,7 @@ import (
 )
 
 // free deletes the routes that have been released, once every cell has confirmed that.
-func (c versioned) free(ctx context.Context, v *network.View) error {
+func (c *Control) free(ctx context.Context, v *network.View) error {
 	if c.checkUp(v.IDs()) != nil {
 		return nil
 	}
@@ -103,7 +103,7 @@ func deletedBy(r *route.Route, release uint64) bool {
 func hasMoved(r *route.Route) bool { return r.Managed && !r.ChangedAt.IsZero() }
 
 // repeatReleases applies in a restored root the releases that the other cells' seals record.
-func (c versioned) repeatReleases(ctx context.Context, others []*network.Member) error {
+func (c *Control) repeatReleases(ctx context.Context, others []*network.Member) error {
 	latest, used := map[string]seal.Record{}, map[string]bool{}
 	for _, m := range others {
 		documents, err := c.net.Read(ctx, m.ID, seal.Table, "")

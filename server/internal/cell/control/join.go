@@ -15,7 +15,6 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -70,9 +69,6 @@ func parseToken(text string) (t token, err error) {
 func (c *Control) identity(ctx context.Context) (*link.Identity, error) {
 	if _, clusterID := c.net.Members(); clusterID == "" {
 		return nil, errs.New(errs.NoLeader, "this node has not joined its cluster yet")
-	}
-	if level := c.node.FeatureLevel(); level < feature.Level4 {
-		return nil, refuse("upgrade all nodes, then run tercet cluster finalize", "cells need feature level %d, and the cluster is at %d", feature.Level4, level)
 	}
 	for {
 		stored, err := c.net.Read(ctx, c.net.View().Self, network.IdentityTable, network.IdentityKey)
@@ -150,7 +146,7 @@ type joinRequest struct {
 	// Former is the number of a cell that has joined before, and Root the key of the root that it joined.
 	Former route.Cell
 	Root   []byte
-	// Level is the cluster's feature level, which releases before level 5 leave out.
+	// Level is the cluster's feature level.
 	Level uint32
 	// Cells is the table of a cell that has joined before, which the response will overwrite.
 	Cells *network.Copy `json:",omitempty"`
@@ -175,7 +171,7 @@ func (c *Control) Join(ctx context.Context, text string) (*network.Member, error
 	if err != nil {
 		return nil, err
 	}
-	v, request := c.net.View(), joinRequest{Secret: t.Secret, Level: c.node.FeatureLevel()}
+	v, request := c.net.View(), joinRequest{Secret: t.Secret, Level: c.net.Level()}
 	request.Nodes, request.ClusterID = c.net.Members()
 	switch {
 	case v.Is(network.Retired):
@@ -402,9 +398,9 @@ func errRetired(cell route.Cell) error {
 		"this cluster was cell %d, and has been removed or replaced", cell)
 }
 
-// checkLevel refuses a cluster below the installation's feature level. A level of 0 means 4.
+// checkLevel refuses a cluster below the installation's feature level.
 func checkLevel(level uint32, i network.Installation) error {
-	if max(level, feature.Level4) >= i.Level() {
+	if level >= i.Level() {
 		return nil
 	}
 	return refuse("upgrade its nodes, and run tercet cluster finalize with one of them as --server",

@@ -15,45 +15,15 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// level4 is the controller of an installation that has a cell below feature level 5. Its routes have no
-// desired state: the holders have the configuration, and commands wait in the route. They are never freed.
-// Tables are copied only from the root.
+// level4 is the controller of the routes that release 0.3.0 has stored, at feature level 4. They have no desired
+// state: the holders have the configuration, and commands wait in the route. upgrade migrates a route once all its
+// holders are up. Until then, or while its groups are too large, it must stay manageable in its old form.
 type level4 struct{ *Control }
 
 // commandsMax bounds the commands of one topic that wait for a cell.
 const commandsMax = 100
 
-func (level4) release(*edit)                                           {}
-func (level4) free(context.Context, *network.View) error               { return nil }
-func (level4) recordRegional(context.Context)                          {}
-func (level4) checkOrigins(context.Context, route.Cell) error          { return nil }
-func (level4) stampBackup(context.Context, *network.View) error        { return nil }
-func (level4) repeatReleases(context.Context, []*network.Member) error { return nil }
-func (level4) handOver(context.Context) error                          { return nil }
-
-// bringUpToDate has work only in a restored root that has adopted routes of level 5.
-func (c level4) bringUpToDate(ctx context.Context, cell route.Cell) error {
-	if len(routesWhere(c.net.View(), func(r *route.Route) bool { return r.Desired != nil })) == 0 {
-		return nil
-	}
-	return versioned(c).bringUpToDate(ctx, cell)
-}
-
-func (level4) outdated(table string, own, root *network.Status) bool {
-	return root.Digests[table] != own.Digests[table]
-}
-
-func (c level4) copyTable(ctx context.Context, table, key string) error {
-	own, err := c.net.Read(ctx, c.net.View().Self, table, key)
-	if err != nil {
-		return err
-	}
-	theirs, err := c.net.Read(ctx, route.Root, table, key)
-	if err != nil {
-		return err
-	}
-	return c.store(ctx, table, own, theirs, 0)
-}
+func (level4) release(*edit) {}
 
 func (level4) manage(_ context.Context, e *edit, command proto.Command, implicit bool) (manageResponse, error) {
 	code, err := e.record(command, implicit)
@@ -80,7 +50,7 @@ func unversioned(r *route.Route) bool { return r.Managed && r.Desired == nil }
 
 // upgradeRoutes gives each route a desired state as soon as it can have one.
 func (c *Control) upgradeRoutes(ctx context.Context, v *network.View) error {
-	if err := c.raiseLevel(ctx); err != nil || !v.Versioned {
+	if err := c.raiseLevel(ctx); err != nil {
 		return err
 	}
 	return c.editAll(ctx, routesWhere(v, unversioned), level4{c}.upgrade)
@@ -88,7 +58,7 @@ func (c *Control) upgradeRoutes(ctx context.Context, v *network.View) error {
 
 // upgrade gives the route a desired state if all its holders are up and have applied its commands.
 func (level4) upgrade(e *edit) error {
-	if !unversioned(e.Route) || !e.c.net.View().Versioned || e.Change != nil || e.c.checkUp(e.Holders()) != nil {
+	if !unversioned(e.Route) || e.Change != nil || e.c.checkUp(e.Holders()) != nil {
 		return nil
 	}
 	if _, err := e.applyCommands(); err != nil {

@@ -104,7 +104,7 @@ func (c *Control) serveManage(ctx context.Context, request manageRequest) (out m
 		c.creating.Store(&request, nil)
 		defer c.creating.Delete(&request)
 	}
-	_ = c.raiseLevel(ctx) // the route is managed without a desired state meanwhile
+	_ = c.raiseLevel(ctx) // a setting may need it, and is refused without it
 	_, err = c.edit(context.WithoutCancel(ctx), request.Topic, func(e *edit) (err error) {
 		if out, err = e.manageTopic(ctx, request); err != nil {
 			return err

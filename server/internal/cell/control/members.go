@@ -100,7 +100,7 @@ func (c *Control) Remove(ctx context.Context, cell route.Cell, lost bool) error 
 		if err := c.checkUnused(cell); err != nil {
 			return err
 		}
-		return c.controller().checkOrigins(ctx, cell)
+		return c.checkOrigins(ctx, cell)
 	}
 	// No change of route chooses a draining cell, so the second check is final.
 	_, err := c.editMember(ctx, cell, func(m *network.Member) error {

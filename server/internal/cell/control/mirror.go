@@ -59,7 +59,7 @@ func (c *Control) copy(ctx context.Context, table, key string) (err error) {
 		if table == network.RoutesTable {
 			err = c.copyRoutes(ctx, key)
 		} else {
-			err = c.controller().copyTable(ctx, table, key)
+			err = c.copyStamped(ctx, table, nil) // all documents, because a stamp is about the whole table
 		}
 		if code := errs.CodeOf(err); code != errs.Conflict && code != errs.NotFound {
 			return err
@@ -75,14 +75,9 @@ func (c *Control) storeLater(ctx context.Context, _ *network.View) (err error) {
 	return err
 }
 
-// copyTable copies all documents, because a stamp is about the whole table.
-func (c versioned) copyTable(ctx context.Context, table, _ string) error {
-	return c.copyStamped(ctx, table, nil)
-}
-
 // outdated reports whether this cell must copy a table. A restored root that does not serve yet may have
 // routes that were freed since, and has no stamps of its own.
-func (versioned) outdated(table string, own, root *network.Status) bool {
+func outdated(table string, own, root *network.Status) bool {
 	differs := root.Digests[table] != own.Digests[table]
 	if table == network.RoutesTable {
 		return differs && root.Serving

@@ -14,9 +14,7 @@ var askRegional = network.Subject[struct{}, bool]{Name: "regional", Repeatable: 
 
 // RecordRegional sets Installation.Regional, before a cell other than the root stores a message from
 // another region. If the root is down, the cell's leader does it later.
-func (c *Control) RecordRegional(ctx context.Context) { c.controller().recordRegional(ctx) }
-
-func (c versioned) recordRegional(ctx context.Context) {
+func (c *Control) RecordRegional(ctx context.Context) {
 	if !c.net.View().Regional && c.net.Up(route.Root) {
 		_, _ = askRegional.Ask(ctx, c.net, route.Root, struct{}{}) // recordOrigins tries again
 	}
@@ -47,7 +45,7 @@ func (c *Control) serveRegional(ctx context.Context, _ struct{}) (bool, error) {
 
 // checkOrigins returns an error unless a cell is known to be of no use in recognising another
 // region's retries.
-func (c versioned) checkOrigins(ctx context.Context, cell route.Cell) error {
+func (c *Control) checkOrigins(ctx context.Context, cell route.Cell) error {
 	const force = "once tercet region status --server NEIGHBOUR shows no backlog in any neighbouring region, stop the cell and remove it with --force"
 	v := c.net.View()
 	m := v.Member(cell)

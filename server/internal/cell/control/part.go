@@ -35,10 +35,7 @@ func (c *Control) readPart(ctx context.Context, cell route.Cell, topic string) (
 	for after, more := "", err == nil; more; more = err == nil && a.More {
 		// A receive can name any deployment, so the backlog must include all of them.
 		q := proto.Query{Kind: proto.QueryBacklogs, Topic: topic, After: after, Max: 1000}
-		if a, err = c.net.Query(ctx, cell, q); errs.CodeOf(err) == errs.BadRequest { // from release 0.5.0 or earlier
-			q.Kind, q.Deployment = proto.QueryGroups, "*"
-			a, err = c.net.Query(ctx, cell, q)
-		}
+		a, err = c.net.Query(ctx, cell, q)
 		for i, restorable := range a.Restorable {
 			p.restorable[a.Groups[i].Name] = restorable
 		}

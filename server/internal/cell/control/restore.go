@@ -25,10 +25,11 @@ func (c *Control) stampedTables() []string {
 }
 
 // stampBackup stamps a detached root's tables with the index at which it left the former root's
-// log. If that root was still joining, they have their stamps already.
-func (c versioned) stampBackup(ctx context.Context, v *network.View) error {
+// log. If that root was still joining, they have their stamps already. Tables from before the
+// first stamps get none, so that every copy is later.
+func (c *Control) stampBackup(ctx context.Context, v *network.View) error {
 	former := v.Member(route.Root)
-	if former.State == wire.CellJoining {
+	if former.State == wire.CellJoining || !v.Versioned {
 		return nil
 	}
 	takeovers, err := c.net.Read(ctx, route.Root, seal.TakeoversTable, "")
@@ -113,16 +114,16 @@ func (c *Control) adoptFrom(ctx context.Context, cell route.Cell, table string) 
 
 // adoptCopy stores a cell's copy in a restored root, if it is later than the root's.
 func (c *Control) adoptCopy(ctx context.Context, table string, theirs *network.Copy) error {
-	if theirs.Stamp.Root == "" { // the cell is not versioned, or has copied nothing yet
+	if theirs.Stamp.Root == "" { // the cell has copied nothing yet, or only under 0.3.0
 		return nil
 	}
-	installation := network.Installation{Versioned: true}
+	var installation network.Installation
 	for _, d := range theirs.Documents {
 		if table == network.CellsTable && d.Key == network.InstallationKey {
 			_ = json.Unmarshal(d.Value, &installation) // mergeCells reports an error
 		}
 	}
-	if err := checkLevel(c.node.FeatureLevel(), installation); err != nil {
+	if err := checkLevel(c.net.Level(), installation); err != nil {
 		return err
 	}
 	// A cell has confirmed only the changes up to Low, so the highest Low has every confirmed one.
@@ -163,7 +164,8 @@ func (c *Control) mergeCells(ctx context.Context, theirs *network.Copy) error {
 			// Freed stays, or the routes from after the backup would count as freed.
 			return mergeDocument(ctx, c, d, func(own *network.Installation, other network.Installation) {
 				own.Regional = own.Regional || other.Regional
-				if own.Raise(other.Level()); later {
+				own.Raise(other.MinLevel)
+				if later {
 					own.Balancer = other.Balancer
 				}
 			})
@@ -197,7 +199,7 @@ func mergeDocument[T any](ctx context.Context, c *Control, d proto.StoredDocumen
 }
 
 // handOver puts the adopted tables in force in every cell, since any may have missed a revocation.
-func (c versioned) handOver(ctx context.Context) error {
+func (c *Control) handOver(ctx context.Context) error {
 	v := c.net.View()
 	for _, cell := range route.Without(v.IDs(), route.Root) {
 		if err := c.advancePastSeals(ctx, cell); err != nil {

@@ -73,7 +73,8 @@ func (t *Topic) setTopic(version uint64, c *proto.TopicSet) errs.Code {
 		} else {
 			settings.Topics.Selected(c.Only, c.Also).Copy(&s, c.Settings)
 		}
-		if !settings.Topics.Accepts(feature.Level5, c.Settings, c.Settings.Extra, c.Also) || !settings.ValidRetention(&s) {
+		// The caller checks the cells' level.
+		if !settings.Topics.Accepts(feature.Max, c.Settings, c.Settings.Extra, c.Also) || !settings.ValidRetention(&s) {
 			return errs.BadRequest
 		}
 	}

@@ -34,7 +34,7 @@ type Topic struct {
 	Released uint64 `json:"released,omitempty"`
 	// Groups are sorted by name.
 	Groups []*Group `json:"groups,omitempty"`
-	// Checksum is the Sum of all groups from feature level 6. With 0, they are stored in the route's document.
+	// Checksum is the Sum of all groups. With 0, as up to 0.4.0, they are stored in the route's document.
 	Checksum uint64 `json:"checksum,omitempty"`
 	// Tombstones are the last deletions of groups, oldest first.
 	Tombstones []Tombstone `json:"tombstones,omitempty"`

@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
@@ -51,8 +50,7 @@ func (m *Member) Is(s *Status) bool {
 
 // checkCluster refuses a caller whose last heartbeat, s, named another cluster than the cell's.
 func (n *Network) checkCluster(m *Member, s *Status) error {
-	if m.Is(s) && (s.ClusterID == m.ClusterID || s.Level >= n.View().MinLevel) ||
-		!n.View().Versioned && min(s.Level, n.node.FeatureLevel()) < feature.Level5 {
+	if m.Is(s) && (s.ClusterID == m.ClusterID || s.Level >= n.View().MinLevel) {
 		return nil
 	}
 	return errs.New(errs.CellUnavailable, "cell %d is cluster %s, and the caller is not", m.ID, m.ClusterID)

@@ -51,7 +51,7 @@ type Status struct {
 	Former    []string `json:"former,omitempty"`
 	Versioned bool     `json:"versioned,omitempty"`
 	MinLevel  uint32   `json:"minLevel,omitempty"`
-	// Reaches has the IDs of the clusters that answer this node's heartbeats. It is nil up to 0.4.0.
+	// Reaches has the IDs of the clusters that answer this node's heartbeats.
 	Reaches []string `json:"reaches"`
 	// Caller, in a reply, has the cluster ID on record for the calling cell, and then its former ones.
 	Caller []string `json:"caller,omitempty"`
@@ -68,6 +68,8 @@ type peer struct {
 	live atomic.Pointer[livePeer]
 	// tried is the uptime at which the last heartbeat that was answered, or connection that failed, began.
 	tried atomic.Int64
+	// warned is set once the log says that the node's level is too low. Only keep uses it.
+	warned bool
 }
 
 type livePeer struct {
@@ -100,7 +102,7 @@ func (n *Network) Members() (nodes []wire.CellNode, clusterID string) {
 // Status returns this node's current status.
 func (n *Network) Status() *Status {
 	s, v := n.node.Status(), n.View()
-	own := &Status{Node: s.ID, Version: s.Version, ClusterID: s.ClusterID, Level: s.Level, Serving: v.Is(Serving), Detached: v.Isolated(),
+	own := &Status{Node: s.ID, Version: s.Version, ClusterID: s.ClusterID, Level: n.Level(), Serving: v.Is(Serving), Detached: v.Isolated(),
 		Ready: n.ready() == nil, Leader: s.Role == raft.Leader, Load: *n.load.Load(), at: time.Now(),
 		RoutesIndex: v.routesIndex, Versioned: v.Versioned, MinLevel: v.MinLevel, Reaches: []string{}}
 	for _, m := range v.Cells {
@@ -235,6 +237,13 @@ func (n *Network) heartbeat(ctx context.Context, p *peer, client *link.Client) e
 	if err != nil || m == nil {
 		return err
 	}
+	if err := checkLevel(m, s); err != nil {
+		if !p.warned {
+			n.log.Warn("another cell counts as down", "address", p.address, "error", err)
+		}
+		p.warned = true
+		return err
+	}
 	n.hear(m, s)
 	if s.ClusterID == m.ClusterID && s.Serving && v.Self != route.Root {
 		if err := n.catchUp(ctx, m, s, client); err != nil {
@@ -249,7 +258,7 @@ func (n *Network) heartbeat(ctx context.Context, p *peer, client *link.Client) e
 func (n *Network) catchUp(ctx context.Context, m *Member, s *Status, client *link.Client) error {
 	v := n.View()
 	if len(s.Caller) > 0 && s.Caller[0] != v.clusterID {
-		// Records of feature level 4 list no former clusters, so the root's leader is believed. Any other
+		// Records that 0.3.0 wrote list no former clusters, so the root's leader is believed. Any other
 		// node may lag, and so does a restored root that names one of this cell's predecessors.
 		self := v.Member(v.Self)
 		if m.ID == route.Root && s.Leader && s.Ready && self != nil && len(self.Former) == 0 && len(m.Former) == 0 && self.State != wire.CellJoining {

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/codec"
@@ -56,6 +57,8 @@ func (n *Network) dispatch(ctx context.Context, from *caller, request link.Reque
 		return nil, errs.New(errs.Forbidden, "cell %d has been removed", m.ID)
 	case m.Replaced(s.ClusterID):
 		return nil, errs.New(errs.Forbidden, "cell %d has been replaced by cluster %s", m.ID, m.ClusterID)
+	case s.ClusterID != "" && s.Level < feature.Oldest: // a Probe names neither
+		return nil, checkLevel(m, s)
 	case request.Method == methodHeartbeat:
 	case v.Isolated():
 		return nil, v.refusal(Serve)

@@ -44,9 +44,9 @@ func (c *Copy) Supersedes(old Stamp) bool {
 	return c.Stamp.Generation > old.Generation
 }
 
-// hasLater reports whether a node's copy of a table supersedes a stamp. Cells store none at feature level 4.
+// hasLater reports whether a node's copy of a table supersedes a stamp.
 func (s *Status) hasLater(table string, old Stamp) bool {
-	return s.Versioned && (&Copy{Stamp: s.Stamps[table]}).Supersedes(old)
+	return (&Copy{Stamp: s.Stamps[table]}).Supersedes(old)
 }
 
 // stamp returns the stamp of this cell's table. index is the position of the state that query

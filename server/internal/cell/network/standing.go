@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/internal/cell/route"
@@ -152,9 +151,6 @@ const (
 
 // Allows waits for the conditions of a need, and returns nil if the cluster's standing allows it.
 func (n *Network) Allows(ctx context.Context, need Need) error {
-	if need == ChangeShared && n.node.FeatureLevel() < feature.Level5 {
-		return nil // a restored root adopts no copies
-	}
 	if n.View().Is(Unidentified) {
 		n.followClusterID() // the node may be ready before the next tick
 	}

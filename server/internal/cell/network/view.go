@@ -56,7 +56,7 @@ type Installation struct {
 	// Secret authenticates message IDs and receipts in every cell. It is the root's, so that those from before the second cell stay valid.
 	Secret   []byte        `json:"secret"`
 	Balancer wire.Balancer `json:"balancer"`
-	// Versioned and MinLevel store Level, from 5 and from 6.
+	// Versioned is set once the cells stamp their copies of tables. MinLevel is the recorded Level.
 	Versioned bool   `json:"versioned,omitempty"`
 	MinLevel  uint32 `json:"minLevel,omitempty"`
 	// Regional is set once a cell other than the root may hold a seal.Origin.
@@ -65,20 +65,12 @@ type Installation struct {
 	Freed Freed `json:"freed,omitzero"`
 }
 
-// Level returns the feature level that every cell has reached, and that a cell needs to join.
-func (i *Installation) Level() uint32 {
-	if i.Versioned {
-		return max(i.MinLevel, feature.Level5)
-	}
-	return feature.Level4
-}
+// Level returns the feature level that every cell has reached, and that a cell needs to join. The recorded one
+// can be lower after an upgrade, but a cell below feature.Oldest counts as down.
+func (i *Installation) Level() uint32 { return max(i.MinLevel, feature.Oldest) }
 
-// Raise raises Level to a level above 4.
-func (i *Installation) Raise(level uint32) {
-	if i.Versioned = true; level > i.Level() {
-		i.MinLevel = level
-	}
-}
+// Raise records that every cell has reached a level.
+func (i *Installation) Raise(level uint32) { i.Versioned, i.MinLevel = true, max(i.MinLevel, level) }
 
 // Freed is at least the version, and above the epoch, of every route that has been freed.
 type Freed struct {

@@ -134,7 +134,7 @@ type Route struct {
 	// SettingsLost refuses publishes until the topic is configured again. It is set when a route without
 	// a desired state loses the only cells that had its settings.
 	SettingsLost bool `json:"settingsLost,omitempty"`
-	// Desired is nil until the route is first managed while every cell is at feature level 5.
+	// Desired is nil until the route is first managed, and in a route of 0.3.0 until that is migrated.
 	Desired *desired.Topic `json:"desired,omitempty"`
 	// Reason and ChangedAt describe the last change of placement.
 	Reason    string    `json:"reason,omitempty"`

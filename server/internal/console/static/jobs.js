@@ -1,6 +1,6 @@
 // The queues that job frameworks keep in Valkey keys.
 
-import { ApiError, read } from "./api.js";
+import { read } from "./api.js";
 import { h } from "./dom.js";
 import { figure } from "./figures.js";
 import { count, duration, plural, sentence } from "./format.js";
@@ -79,7 +79,6 @@ export async function jobsSummary(route) {
     if (list.total === 0) return partialNotice(list);
     return [totalTiles(list), partialNotice(list), queuesCard(list, h("a", { href: "#/jobs" }, "All job queues"))];
   } catch (error) {
-    if (error instanceof ApiError && error.status === 404) return false; // an older release in the first cell
     return notice("warn", "The job queues cannot be read.", sentence(error instanceof Error ? error.message : ""));
   }
 }

@@ -89,9 +89,7 @@ export async function valkeyPage(route) {
   const connections = nodes.reduce((total, n) => total + (n.activity?.connections ?? 0), 0);
   /** @type {Map<string, ValkeyRefusal>} */
   const refused = new Map();
-  const refusals = nodes.flatMap(({ activity }) => activity?.refused === undefined // a node of 0.6.0 only counts unsupported commands
-    ? Object.entries(activity?.unsupported ?? {}).map(([name, calls]) => ({ command: name.toUpperCase(), calls, remedy: "not supported" }))
-    : activity.refused ?? []);
+  const refusals = nodes.flatMap(({ activity }) => activity?.refused ?? []);
   for (const r of refusals) {
     refused.set(r.command, { ...r, calls: r.calls + (refused.get(r.command)?.calls ?? 0) });
   }
