@@ -1,7 +1,9 @@
-// Package layers checks that imports point down. The rules that are no order are in .golangci.yml.
+// Package layers checks that imports point down, and that only the engine names old feature levels. The
+// rules that are no order are in .golangci.yml.
 package layers
 
 import (
+	"go/ast"
 	"go/parser"
 	"go/token"
 	"io/fs"
@@ -73,8 +75,9 @@ func forbidden(file, imported string) bool {
 
 const repository = "../.."
 
-func TestImportsPointDown(t *testing.T) {
-	checked := 0
+// eachFile parses the repository's Go files.
+func eachFile(t *testing.T, mode parser.Mode, visit func(file string, parsed *ast.File)) {
+	files := 0
 	err := fs.WalkDir(os.DirFS(repository), ".", func(file string, entry fs.DirEntry, err error) error {
 		if err != nil {
 			return err
@@ -85,22 +88,28 @@ func TestImportsPointDown(t *testing.T) {
 		if path.Ext(file) != ".go" {
 			return nil
 		}
-		parsed, err := parser.ParseFile(token.NewFileSet(), path.Join(repository, file), nil, parser.ImportsOnly)
+		parsed, err := parser.ParseFile(token.NewFileSet(), path.Join(repository, file), nil, mode|parser.SkipObjectResolution)
 		if err != nil {
 			return err
 		}
-		for _, spec := range parsed.Imports {
-			if imported, own := strings.CutPrefix(strings.Trim(spec.Path.Value, `"`), "tercet.dev/tercet/"); own {
-				if checked++; forbidden(file, imported) {
-					t.Errorf("%s imports %s, which is in a higher layer", file, imported)
-				}
-			}
-		}
+		files++
+		visit(file, parsed)
 		return nil
 	})
-	if err != nil || checked == 0 {
-		t.Fatalf("checked %d imports: %v", checked, err)
+	if err != nil || files == 0 {
+		t.Fatalf("parsed %d files: %v", files, err)
 	}
+}
+
+func TestImportsPointDown(t *testing.T) {
+	eachFile(t, parser.ImportsOnly, func(file string, parsed *ast.File) {
+		for _, spec := range parsed.Imports {
+			imported, own := strings.CutPrefix(strings.Trim(spec.Path.Value, `"`), "tercet.dev/tercet/")
+			if own && forbidden(file, imported) {
+				t.Errorf("%s imports %s, which is in a higher layer", file, imported)
+			}
+		}
+	})
 }
 
 func TestEveryLayerExists(t *testing.T) {
