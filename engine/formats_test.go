@@ -34,7 +34,7 @@ import (
 )
 
 // protoVectors is the file with the encodings of commands, results, queries and answers.
-const protoVectors = "internal/proto/testdata/golden.txt"
+const protoVectors = "proto/testdata/golden.txt"
 
 // storedVectors returns the encodings that the engine writes to disk.
 func storedVectors(t testing.TB) map[string][]byte {

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	hraft "github.com/hashicorp/raft"
 
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/logstore"
 	"tercet.dev/tercet/raft/internal/peer"
@@ -153,7 +154,7 @@ func TestFoundingWithANodeThatWasEmptied(t *testing.T) {
 			if q.View != nil {
 				waiting.Store(from.ID.Name(), true)
 			}
-			return json.Marshal(introduction{ID: "n3.old", Zone: "zone-n3", Addr: c.addrs["n3"]})
+			return json.Marshal(introduction{ID: "n3.old", Zone: "zone-n3", Addr: c.addrs["n3"], Level: new(proto.LevelMax())})
 		}})
 	before.Start()
 	started := make(chan error, 2)

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -25,7 +26,7 @@ type fakeLeader struct {
 func (f *fakeLeader) env(t *testing.T) batcherEnv {
 	return batcherEnv{
 		stamp: func() proto.Stamp { return proto.Stamp{Cluster: 1, Wall: 1} },
-		level: func() uint32 { return 1 },
+		level: func() uint32 { return feature.Max },
 		propose: func(entry []byte) {
 			f.mu.Lock()
 			defer f.mu.Unlock()

@@ -50,7 +50,7 @@ func TestFenceHoldsOnlyWhatCanConflict(t *testing.T) {
 	bring(4, func(*command.Op) {})
 	bring(5, func(o *command.Op) { o.Topic = []byte("hot") })
 	bring(6, func(o *command.Op) { o.Session, o.Ordered, o.Floor = o.Session+1, true, 6 })
-	entry(4, 6)
+	entry(0, 4, 6) // the first is the leader's mark of the fence
 	c.fence.EntryDone()
 
 	c.fence.ProposeEffects([]*command.Op{publishOp(7, 10, &c.out)}, c.fence.OpenEpoch(), false)
@@ -113,7 +113,7 @@ func TestFenceHoldsTheConsumersOfUsedGroups(t *testing.T) {
 		c.enqueue(bring(&proto.Settle{Topic: topic, Group: "g", Op: proto.Acknowledge, Receipts: make([]proto.Receipt, 1)}))
 	}
 	c.enqueue(bring(&proto.StreamAck{Key: "in", Group: "g"}))
-	c.take(c.expect("the consumers of the other topic", 3))
+	c.take(c.expect("the mark of the fence, and the consumers of the other topic", 4))
 	c.fence.Lower()
 	c.expect("the held consumers", 4)
 }
@@ -137,7 +137,7 @@ func TestHaltedOpsKeepTheirOrder(t *testing.T) {
 		}
 		c.take(b.entry)
 		c.lingerOps = 0
-		return b.ops
+		return slices.DeleteFunc(slices.Clone(b.ops), func(o *command.Op) bool { return o.Number == 0 }) // the marks of the fence
 	}
 	settle := func(halted []*command.Op) {
 		for _, o := range halted {
