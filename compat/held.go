@@ -2,7 +2,6 @@ package compat
 
 import (
 	"context"
-	"slices"
 
 	"tercet.dev/tercet/compat/internal/cluster/peers"
 	"tercet.dev/tercet/compat/internal/commands/render"
@@ -13,16 +12,12 @@ import (
 
 // This file connects package held to connections and to CONFIG SET.
 
-// heldKeys is Patterns.Select for the current command. A client that has turned replies off means to discard what it pops.
+// heldKeys is Holder.Select for the current command. A client that has turned replies off means to discard what it pops.
 func (c *conn) heldKeys(patterns *held.Patterns, row *kv.Command, args [][]byte) []byte {
 	if c.replies.Muted() {
 		return nil
 	}
-	keys := patterns.Select(row, args)
-	if keys == nil || slices.Contains(keys, 0) {
-		c.s.holder.Unheld.Observe(row, args)
-	}
-	return keys
+	return c.s.holder.Select(patterns, row, args)
 }
 
 // hold turns the call of a pop into a held one. It returns nil after it has replied with an error.

@@ -51,7 +51,7 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, v)
 	}
 	for _, c := range []prometheus.Collector{
-		m.unsupported, m.closed, m.refused, m.commands, m.upstream, m.dropped, s.holder.Returned, &s.holder.Unheld, &s.refusals,
+		m.unsupported, m.closed, m.refused, m.commands, m.upstream, m.dropped, s.holder.Returned, &s.refusals,
 		gauge("tercet_compat_pops_held", "Pops of this node's clients that are neither confirmed nor returned yet.",
 			func() float64 { return float64(s.holder.Unconfirmed()) }),
 		gauge("tercet_compat_connections", "Open connections to the Valkey port.", func() float64 { return float64(s.clients.count()) }),

@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"bytes"
 	"context"
 	"slices"
 	"sync/atomic"
@@ -192,6 +193,16 @@ func closed(ch <-chan struct{}) bool {
 	}
 }
 
+// holds reports whether an element that the pop takes from a key is held.
+func (p *blockedPop) holds(key []byte) (held bool) {
+	n := 0
+	p.row.EachKey(p.call.Args, func(i int, _ string) {
+		held = held || p.heldKeys != nil && p.heldKeys[n] == 1 && bytes.Equal(p.call.Args[i], key)
+		n++
+	})
+	return held
+}
+
 // pushBack waits for the result of a pop whose client cannot receive it, and pushes any popped elements back into their list or sorted set.
 // It leaves held elements to package held.
 func (s *Server) pushBack(p *blockedPop) {
@@ -203,7 +214,7 @@ func (s *Server) pushBack(p *blockedPop) {
 	err := p.err
 	if err == nil && p.reply.Stream != nil {
 		var reply raft.Reply
-		if args := kv.UndoPop(p.call.Args, p.reply.Stream.Value); args != nil && (p.heldKeys == nil || !p.patterns.Covers(args[1])) {
+		if args := kv.UndoPop(p.call.Args, p.reply.Stream.Value); args != nil && !p.holds(args[1]) {
 			reply, err = s.stager.Propose(ctx, (&proto.Call{DB: p.call.DB, Args: args}).AppendTo(nil))
 		}
 		if err == nil && reply.Code != errs.OK {

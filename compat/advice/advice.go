@@ -3,15 +3,8 @@ package advice
 
 import "strings"
 
-// The metrics exist only while there is something to report.
-const (
-	// RefusedMetric has the label command, and counts its calls.
-	RefusedMetric = "tercet_compat_recent_refusals"
-	// UnheldMetric has the labels framework and pattern, which at-least-once-pops lacks.
-	UnheldMetric = "tercet_compat_unheld_queue_info"
-	// HeldMetric has the value of at-least-once-pops in the label patterns, as a Go string literal because it can be binary.
-	HeldMetric = "tercet_compat_held_patterns_info"
-)
+// RefusedMetric has the label command, and counts its calls. It exists only while there is something to report.
+const RefusedMetric = "tercet_compat_recent_refusals"
 
 // A refused command is named in lower case, as "name" or "name|subcommand". These qualify it.
 const (

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"slices"
-	"strings"
 
 	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
@@ -65,9 +64,7 @@ func readLastBackup(ctx context.Context, c *api.Client, url string) (b lastBacku
 }
 
 // onChecklist reports whether an ordinary warning is an item of the checklist, and so fails.
-func onChecklist(f *Finding) bool {
-	return f.Check == "clock" || f.Check == "valkey" && strings.Contains(f.Fix, "at-least-once-pops")
-}
+func onChecklist(f *Finding) bool { return f.Check == "clock" }
 
 func (p *production) diagnose(f *Facts) []Finding {
 	findings := slices.DeleteFunc(Diagnose(f), func(x Finding) bool {
@@ -128,9 +125,6 @@ func operatorItems(f *Facts) (items []Finding) {
 	}
 	if slices.ContainsFunc(f.Subscriptions, func(s wire.Subscription) bool { return !s.Retiring && (s.State == nil || s.State.Requests == 0) }) {
 		add("push-allow", "a subscription has not pushed yet; if its endpoint is private, list it in --push-allow", "push.md")
-	}
-	if len(f.valkeyNodes()) > 0 {
-		add("pops", "check that at-least-once-pops covers each list from which workers pop jobs", "job-frameworks.md#at-least-once-pops")
 	}
 	if !f.usesHTTP() {
 		add("http", "nothing was published over HTTP since the nodes started; if you use it, run this again afterwards", "production.md")

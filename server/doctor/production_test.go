@@ -125,7 +125,7 @@ func TestChecklistSkipsUnusedFeatures(t *testing.T) {
 	}
 	for _, x := range p.diagnose(f) {
 		switch x.Check {
-		case "valkey-users", "push-allow", "manifests", "signatures", "pops":
+		case "valkey-users", "push-allow", "manifests", "signatures":
 			t.Errorf("%+v", x)
 		}
 	}
@@ -141,7 +141,7 @@ func TestChecklistListsWhatItHasNotSeen(t *testing.T) {
 		}
 		return all
 	}
-	for _, check := range []string{"clock", "http", "pops"} {
+	for _, check := range []string{"clock", "http"} {
 		if got := statuses(check); !slices.Equal(got, []string{"todo"}) {
 			t.Errorf("%s: %v", check, got)
 		}

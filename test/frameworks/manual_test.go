@@ -40,15 +40,12 @@ func sentinelEnv(sentinels ...string) []string {
 	return []string{"VALKEY_NODES=" + strings.Join(sentinels, ","), "VALKEY_PASSWORD=SECRET", "SENTINEL_PASSWORD=OTHER"}
 }
 
-// manualPatterns returns the value of at-least-once-pops for all frameworks.
-func manualPatterns(t *testing.T) string {
-	return inManual(t, "job-frameworks.md", `CONFIG SET at-least-once-pops "(.+)"`)[0][1]
-}
+// redissonQueue is the only queue that at-least-once-pops must name. The frameworks' queues are held by default.
+const redissonQueue = "queue:jobs"
 
-// holdPops sets the manual's patterns on a cluster that has its users.
+// holdPops names Redisson's queue on a cluster that has its users.
 func holdPops(t *testing.T, c *harness.Cluster) {
-	patterns := manualPatterns(t)
 	awaitText(t, "OK", func() string {
-		return ask("default:SECRET@"+c.Leader().Valkey, "CONFIG", "SET", "at-least-once-pops", patterns)
+		return ask("default:SECRET@"+c.Leader().Valkey, "CONFIG", "SET", "at-least-once-pops", redissonQueue)
 	})
 }

@@ -61,7 +61,7 @@ func TestRecipesThroughAPartition(t *testing.T) {
 		c.WaitInSync(c.Zones()...)
 		followers, leader := c.Followers()
 		for _, command := range [][]string{
-			{"CONFIG", "SET", "at-least-once-pops", manualPatterns(t)}, {"ACL", "SETUSER", "default", ">SECRET"},
+			{"CONFIG", "SET", "at-least-once-pops", redissonQueue}, {"ACL", "SETUSER", "default", ">SECRET"},
 		} {
 			awaitText(t, "OK", func() string {
 				return ask(leader.Valkey, append([]string{"--tls", "--cacert", certificates.CA}, command...)...)

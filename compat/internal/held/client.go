@@ -111,7 +111,7 @@ func (c *Client) AwaitSent() {
 	}
 }
 
-// Begin starts a pop, and returns the arguments to propose in its place. keys comes from Patterns.Select.
+// Begin starts a pop, and returns the arguments to propose in its place. keys comes from Holder.Select.
 func (c *Client) Begin(keys []byte, args [][]byte) (*Pop, [][]byte, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -125,7 +125,7 @@ func (c *Client) Begin(keys []byte, args [][]byte) (*Pop, [][]byte, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	p := &Pop{c: c, ticket: ticket, unrecorded: runsUnrecorded(args)}
+	p := &Pop{c: c, ticket: ticket, unrecorded: isSidekiq(args)} // repeating its jobs would only prolong an overload
 	c.running = append(c.running, p)
 	return p, append(append(make([][]byte, 0, 4+len(args)), holdPop, c.h.name, ticket.AppendTo(nil), keys), args...), nil
 }

@@ -1,4 +1,4 @@
-// Package held delivers the pops of chosen keys at least once. The cluster holds a popped element (kv.HoldPop) until the Client of its
+// Package held delivers the pops of job frameworks and of chosen keys at least once. The cluster holds a popped element (kv.HoldPop) until the Client of its
 // connection confirms or returns it, through the node's Holder. The holders of all nodes return what a dead one has left.
 // See "Held pops" in compat/DESIGN.md.
 package held
@@ -48,7 +48,6 @@ type Backend interface {
 // Holder issues the tickets of one process, and replicates what becomes of them.
 type Holder struct {
 	Setting Setting
-	Unheld  Unheld
 	// Returned counts the elements that this node has put back.
 	Returned *prometheus.CounterVec
 	// ConfirmAfter is the time after which a written reply is confirmed, and SilenceMax that after which a holder counts as dead.
@@ -56,9 +55,10 @@ type Holder struct {
 	// Tests change them before Start.
 	ConfirmAfter, SilenceMax, OutageMin, HostSilenceMax time.Duration
 
-	backend  Backend
-	log      hclog.Logger
-	retryLog rate.Sometimes
+	frameworks frameworks
+	backend    Backend
+	log        hclog.Logger
+	retryLog   rate.Sometimes
 	// name is node followed by nonceBytes that tell this process from the node's earlier ones.
 	node string
 	name []byte
@@ -108,7 +108,7 @@ func NewHolder(backend Backend, node string, log hclog.Logger) *Holder {
 		probeDue: make(chan struct{}, 1), verifyDue: make(chan struct{}, 1),
 	}
 	h.Setting.current.Store(&Patterns{Replaced: make(chan struct{})})
-	h.Unheld = Unheld{setting: &h.Setting, byPattern: map[string]*suggestion{}, prefixes: map[string]string{}}
+	h.frameworks.prefixes = map[string]owner{}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	return h
 }

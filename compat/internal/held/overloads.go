@@ -1,7 +1,6 @@
 package held
 
 import (
-	"bytes"
 	"hash/crc32"
 	"net"
 	"sync/atomic"
@@ -25,13 +24,4 @@ func (c *Client) Overloaded() { c.overloads.Add(1) }
 // undisturbed reports whether a pop has met neither an outage, of which there have been so many, nor a refused write of its host.
 func (p *Pop) undisturbed(outages uint64) bool {
 	return p.outages == outages && (p.unrecorded || p.overloads == p.c.overloads.Load())
-}
-
-// runsUnrecorded reports whether a pop is Sidekiq's. Repeating its jobs would only prolong an overload.
-func runsUnrecorded(args [][]byte) bool {
-	if len(args) < 3 || !bytes.EqualFold(args[0], []byte("brpop")) {
-		return false
-	}
-	framework, _ := recognise("brpop", args, nil)
-	return framework == sidekiq
 }

@@ -22,7 +22,8 @@ const Parameter = "at-least-once-pops"
 
 const table = "valkey-config"
 
-// Patterns is one value of the setting.
+// Patterns is one value of the setting. A glob adds keys to the queues of the job frameworks, and one that begins with
+// "!" excludes keys from both.
 type Patterns struct {
 	globs []string
 	// revision is 0 if the cluster has never had a value.
@@ -34,20 +35,42 @@ type Patterns struct {
 // String returns the value as CONFIG shows it.
 func (p *Patterns) String() string { return strings.Join(p.globs, " ") }
 
-// Covers reports whether the pops of a key are held.
-func (p *Patterns) Covers(key []byte) bool {
-	return slices.ContainsFunc(p.globs, func(g string) bool { return glob.Match(g, argv.View(key)) })
+// covers reports whether the pops of a key are held. queue says that a framework's worker pops it.
+func (p *Patterns) covers(key []byte, queue bool) bool {
+	covered := queue
+	for _, g := range p.globs {
+		if excluded, excludes := strings.CutPrefix(g, "!"); !excludes {
+			covered = covered || glob.Match(g, argv.View(key))
+		} else if glob.Match(excluded, argv.View(key)) {
+			return false
+		}
+	}
+	return covered
 }
 
-// Select returns a byte for each key of a pop, as kv.HoldPop takes them. It returns nil if no key is covered, and for other commands.
-func (p *Patterns) Select(row *kv.Command, args [][]byte) (keys []byte) {
-	if len(p.globs) == 0 || row == nil || !row.Pops() {
+// Select returns a byte for each key of a pop, as kv.HoldPop takes them. It returns nil if no key is covered, and for
+// other commands. It must see every command, since it learns from the workers' heartbeats. row may be nil.
+func (h *Holder) Select(p *Patterns, row *kv.Command, args [][]byte) (keys []byte) {
+	if row == nil {
+		return nil
+	}
+	if row.Name == "hset" && len(args) == 4 {
+		h.frameworks.noteHeartbeat(args[1], args[2])
+	}
+	if !row.Pops() {
+		return nil
+	}
+	celery := row.Name == "brpop" && isCelery(args[1:len(args)-1])
+	fetches := celery || h.frameworks.fetches(row.Name, args)
+	if !fetches && len(p.globs) == 0 {
 		return nil
 	}
 	row.EachKey(args, func(i int, _ string) {
-		if keys = append(keys, 0); p.Covers(args[i]) {
-			keys[len(keys)-1] = 1
+		var held byte
+		if p.covers(args[i], fetches && !(celery && takesReplies(args[i]))) {
+			held = 1
 		}
+		keys = append(keys, held)
 	})
 	if !slices.Contains(keys, 1) {
 		return nil

@@ -30,9 +30,6 @@ type sighting struct {
 }
 
 func (h *Holder) watchHolders() {
-	if p := h.Setting.Current(); p.revision == 0 && !awaitSignal(h.ctx, p.Replaced) {
-		return
-	}
 	for seen := map[string]sighting(nil); syncutil.Sleep(h.ctx, watchEvery); {
 		seen = h.checkHolders(seen, time.Now())
 	}
