@@ -14,10 +14,10 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"tercet.dev/tercet/compat/internal/held"
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/sys/tcpstate"
 	"tercet.dev/tercet/internal/testing/testcert"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
@@ -340,7 +340,7 @@ func TestHeldPopWithALateOutcome(t *testing.T) {
 		func(w *client, release func()) { w.nc.Close(); release() },
 		func(w *client, release func()) { w.nc.(*net.TCPConn).CloseWrite(); release() },
 	}
-	if held.CountsArrivals {
+	if tcpstate.CountsArrivals {
 		early = append(early, func(w *client, release func()) { w.send("PING"); release(); w.reply(); w.reply(); w.reset() })
 	}
 	for _, act := range early {

@@ -16,6 +16,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/internal/sys/sockbuf"
+	"tercet.dev/tercet/internal/sys/tcpstate"
 )
 
 const (
@@ -104,7 +105,7 @@ func (c *Client) AwaitSent() {
 	unsent := func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		return c.stateLocked().unsent
+		return c.stateLocked().Unsent
 	}
 	for waited := time.Duration(0); waited < sendTimeout && unsent(); waited += sendPoll {
 		time.Sleep(sendPoll)
@@ -188,10 +189,10 @@ func (c *Client) keepSlotLocked(p *Pop) {
 	}
 }
 
-func (c *Client) stateLocked() tcpState {
+func (c *Client) stateLocked() tcpstate.State {
 	s := c.socket.state()
-	s.received = max(s.received, c.read.Load())
-	c.resetAfterAck = c.resetAfterAck || s.resetAfterAck
+	s.Received = max(s.Received, c.read.Load())
+	c.resetAfterAck = c.resetAfterAck || s.ResetAfterAck
 	return s
 }
 
@@ -206,11 +207,11 @@ func (c *Client) Writing(end int64) {
 	if n == 0 {
 		return
 	}
-	if s := c.stateLocked(); s.closed {
+	if s := c.stateLocked(); s.Closed {
 		c.h.giveBack(lostConnection, c.queued[:n]...) // the client has given up, although a proxy may still take the reply
 	} else {
 		for _, p := range c.queued[:n] {
-			p.received, c.sent = s.received, append(c.sent, p)
+			p.received, c.sent = s.Received, append(c.sent, p)
 		}
 	}
 	c.queued = dropLeading(c.queued, n)
@@ -247,7 +248,7 @@ func (c *Client) Read(b []byte) (int, error) {
 	if len(c.sent) > 0 {
 		s := c.stateLocked()
 		// A FIN counts as one byte. The response can be quicker than the call of Written.
-		c.answeredLocked(func(p *Pop) bool { return s.received > p.received+1 && (p.end <= c.written || s.delivered) })
+		c.answeredLocked(func(p *Pop) bool { return s.Received > p.received+1 && (p.end <= c.written || s.Delivered) })
 	}
 	return n, err
 }
@@ -322,10 +323,10 @@ func (c *Client) checkOld() (alive bool) {
 	c.armed = false
 	s := c.stateLocked()
 	left := func(p *Pop) time.Duration { return c.h.ConfirmAfter - time.Since(p.writtenAt) }
-	c.arrivedLocked(func(p *Pop) bool { return s.delivered && p.end <= c.written && left(p) <= 0 })
+	c.arrivedLocked(func(p *Pop) bool { return s.Delivered && p.end <= c.written && left(p) <= 0 })
 	switch pops := c.inTransitLocked(); {
 	case len(pops)+len(c.queued) == 0:
-	case s.silence >= c.h.HostSilenceMax:
+	case s.Silence >= c.h.HostSilenceMax:
 		sockbuf.DiscardOnClose(c.nc)
 		return false
 	case len(pops) > 0 && left(pops[0]) > 0:
@@ -342,8 +343,8 @@ func (c *Client) Closing() {
 	for waited := time.Duration(0); waited <= closeTimeout && c.used.Load(); waited += closePoll {
 		c.mu.Lock()
 		s := c.stateLocked()
-		c.arrivedLocked(func(*Pop) bool { return s.delivered && waited > 0 })
-		done := s.reset || len(c.inTransitLocked()) == 0
+		c.arrivedLocked(func(*Pop) bool { return s.Delivered && waited > 0 })
+		done := s.Reset || len(c.inTransitLocked()) == 0
 		c.mu.Unlock()
 		if done {
 			return

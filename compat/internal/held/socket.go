@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/sys/sockbuf"
+	"tercet.dev/tercet/internal/sys/tcpstate"
 )
 
 // keepAlive closes the idle connections of a dead host after 10 s. hostSilenceMax is longer, so that a job that returns from one of its
@@ -14,31 +15,11 @@ var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 3 * time.Second, Interva
 
 const hostSilenceMax = 11 * time.Second
 
-// tcpState is what the kernel knows of a connection, and its reader may not have seen yet.
-type tcpState struct {
-	// received counts the bytes that have arrived, read or not. It is 0 where the kernel does not tell.
-	received uint64
-	// closed is set once the client has closed or reset the connection.
-	closed, reset bool
-	// delivered is set if the client's host has acknowledged all that was written, and has not reset the connection.
-	delivered bool
-	// unsent is set while the kernel has output that it has yet to send.
-	unsent bool
-	// resetAfterAck is set if the host has reset it after acknowledging the output, except perhaps the last byte. That byte is sent
-	// separately to prompt the acknowledgement.
-	resetAfterAck bool
-	// silence is how long the host has owed an acknowledgement. The host of a slow reader owes none: it answers with a closed window.
-	silence time.Duration
-}
-
-// untold stands in for the state of a connection that is not TCP. Only the results of its reads and writes count then.
-var untold = tcpState{delivered: true}
-
 type socket struct {
 	raw syscall.RawConn
 	// ask sets last. It is allocated once.
 	ask  func(fd uintptr)
-	last tcpState
+	last tcpstate.State
 	// owedSince is when the host was first seen to owe an acknowledgement, or zero.
 	owedSince time.Time
 }
@@ -50,25 +31,25 @@ func (s *socket) open(nc net.Conn) {
 	}
 	if c, ok := nc.(syscall.Conn); ok {
 		s.raw, _ = c.SyscallConn() // it fails only for a nil connection
-		s.ask = func(fd uintptr) { s.last = stateOf(int(fd)) }
+		s.ask = func(fd uintptr) { s.last = tcpstate.Of(int(fd)) }
 	}
 }
 
-func (s *socket) state() tcpState {
+func (s *socket) state() tcpstate.State {
 	switch {
 	case s.raw == nil:
-		return untold
+		return tcpstate.Untold
 	case s.raw.Control(s.ask) != nil: // this node has closed it
-		return tcpState{closed: true, reset: true}
+		return tcpstate.State{Closed: true, Reset: true}
 	}
 	// The kernel counts from the last acknowledgement, which includes the time in which none was due.
 	switch {
-	case s.last.silence == 0:
+	case s.last.Silence == 0:
 		s.owedSince = time.Time{}
 	case s.owedSince.IsZero():
-		s.owedSince, s.last.silence = time.Now(), 0
+		s.owedSince, s.last.Silence = time.Now(), 0
 	default:
-		s.last.silence = min(s.last.silence, time.Since(s.owedSince))
+		s.last.Silence = min(s.last.Silence, time.Since(s.owedSince))
 	}
 	return s.last
 }

@@ -1,6 +1,6 @@
 //go:build !portable
 
-package held
+package tcpstate
 
 import (
 	"time"
@@ -11,22 +11,24 @@ import (
 // CountsArrivals says whether the kernel tells how much input has arrived, read or not.
 const CountsArrivals = true
 
-func stateOf(fd int) tcpState {
+// Of returns the state of a socket.
+func Of(fd int) State {
 	info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
 	if err != nil {
-		return untold
+		return Untold
 	}
 	reset := info.State == unix.BPF_TCP_CLOSE
-	s := tcpState{
-		received: info.Bytes_received, closed: reset || info.State == unix.BPF_TCP_CLOSE_WAIT, reset: reset,
-		delivered: !reset && info.Unacked == 0 && info.Notsent_bytes == 0, unsent: !reset && info.Notsent_bytes > 0,
+	s := State{
+		Received: info.Bytes_received, Idle: time.Duration(info.Last_data_recv) * time.Millisecond,
+		Closed: reset || info.State == unix.BPF_TCP_CLOSE_WAIT, Reset: reset,
+		Delivered: !reset && info.Unacked == 0 && info.Notsent_bytes == 0, Unsent: !reset && info.Notsent_bytes > 0,
 	}
 	switch {
 	case reset: // it clears Unacked, but not the sequence numbers
 		unacknowledged, err := unix.IoctlGetInt(fd, unix.SIOCOUTQ)
-		s.resetAfterAck = err == nil && unacknowledged <= 1
+		s.ResetAfterAck = err == nil && unacknowledged <= 1
 	case info.Unacked > 0 && info.Last_data_sent < info.Last_ack_recv, info.Probes > 1: // window probes are rare, so one may be lost
-		s.silence = time.Duration(info.Last_ack_recv) * time.Millisecond
+		s.Silence = time.Duration(info.Last_ack_recv) * time.Millisecond
 	}
 	return s
 }
