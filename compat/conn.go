@@ -18,6 +18,7 @@ import (
 	"tercet.dev/tercet/compat/internal/conn/delivery"
 	"tercet.dev/tercet/compat/internal/conn/memory"
 	"tercet.dev/tercet/compat/internal/conn/merging"
+	"tercet.dev/tercet/compat/internal/conn/pauses"
 	"tercet.dev/tercet/compat/internal/conn/pipeline"
 	"tercet.dev/tercet/compat/internal/conn/publishing"
 	"tercet.dev/tercet/compat/internal/conn/replies"
@@ -35,11 +36,12 @@ import (
 //
 // The fields above mu are used only by the reader goroutine, unless they are atomic or noted otherwise.
 type conn struct {
-	s     *Server
-	nc    net.Conn
-	id    uint64
-	since time.Time
-	r     *resp.Reader
+	s      *Server
+	nc     net.Conn
+	pauses pauses.Conn
+	id     uint64
+	since  time.Time
+	r      *resp.Reader
 	// sentinelOnly is set for a client of the Sentinel port, and never changes.
 	sentinelOnly bool
 	// anonymous is set from the first command that Options.AnonymousSentinel allows until a login. No user's rules
@@ -101,7 +103,7 @@ type conn struct {
 }
 
 func newConn(s *Server, nc net.Conn) *conn {
-	c := &conn{s: s, nc: nc, since: time.Now()}
+	c := &conn{s: s, nc: nc, since: time.Now(), pauses: pauses.Conn{Watch: s.pauses}}
 	c.memory, c.admission.c = s.memory.NewClient(nc.RemoteAddr().String()), c
 	c.replies = replies.New(&s.replies, nc, c.memory, &c.w)
 	c.holds = s.holder.NewClient(nc, c.replies.Input(), c.replies.Kill)
@@ -158,6 +160,11 @@ func (c *conn) serve() {
 			}
 			c.desc.buffered.Store(int64(c.r.Buffered()))
 			if err = c.r.Fill(); err == nil {
+				if c.pauses.Abandoned(c.nc) {
+					pauses.Reset(c.nc)
+					c.replies.Kill("paused")
+					return
+				}
 				now := time.Now()
 				c.desc.lastAt.Store(now.UnixNano())
 				c.admission.arrive(now)

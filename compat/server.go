@@ -20,6 +20,7 @@ import (
 	"tercet.dev/tercet/compat/internal/cluster/peers"
 	"tercet.dev/tercet/compat/internal/cluster/sentinel"
 	"tercet.dev/tercet/compat/internal/conn/memory"
+	"tercet.dev/tercet/compat/internal/conn/pauses"
 	"tercet.dev/tercet/compat/internal/conn/replies"
 	"tercet.dev/tercet/compat/internal/conn/staging"
 	"tercet.dev/tercet/compat/internal/held"
@@ -148,6 +149,7 @@ type Server struct {
 	// replica and host are the backend, or nil if it is not one.
 	replica  replica
 	host     Host
+	pauses   *pauses.Watch
 	keys     keyread.Replica // nil if the backend offers only queries
 	opts     Options
 	log      hclog.Logger
@@ -233,6 +235,10 @@ func New(o Options) (*Server, error) {
 	s.cluster = clusterstate.New(o.Backend)
 	s.counts.rates.last.at = s.started
 	s.useBackend()
+	s.pauses = pauses.New(func(length time.Duration) {
+		s.log.Warn("the process was paused; Valkey connections that their clients closed meanwhile are reset, and their "+
+			"commands do not run", "pause", length.Round(time.Millisecond))
+	})
 	s.memory = memory.New(o.Limits.MemoryBytes, s.large)
 	s.stager, s.stats = staging.New(o.Backend, o.Limits.RequestTimeout, s.log), cmdstats.New()
 	s.bus, s.policy = pubsub.NewBus(), permit.Policy{ReserveOutboxes: o.ReserveOutboxes}
@@ -318,6 +324,7 @@ func (s *Server) begin() {
 		return
 	}
 	s.holder.Start()
+	s.wg.Go(func() { s.pauses.Run(s.ctx) })
 	leaderChanged, endWatch := s.backend.Watch(raft.WatchLeader, "")
 	s.sentinel.Start(&s.wg, leaderChanged, s.ctx.Done())
 	s.wg.Go(func() {
