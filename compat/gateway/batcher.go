@@ -2,9 +2,6 @@ package gateway
 
 import (
 	"context"
-	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -35,14 +32,9 @@ type publishBatchers struct {
 	keep int
 	// lastShortage is the last time, in Unix seconds, that there were too few replicas.
 	lastShortage atomic.Int64
+	// aloneAt is the last time, by monotonic, at which the only primary of the upstream had no replica, or 0.
+	aloneAt atomic.Int64
 }
-
-// shortageWindow is how long the gateway checks the replica count before each batch of publishes, after it has found too few replicas
-// connected or confirming.
-const shortageWindow = time.Minute
-
-// replicaLagMax is the lag, in seconds, above which a replica is not counted. A primary lists a dead replica for a minute.
-const replicaLagMax = 5
 
 type publishBatcher struct {
 	topic string
@@ -159,6 +151,9 @@ type dedicated struct {
 	putBack func()
 	until   time.Time // when to reconnect; zero for never
 	used    time.Time
+	// replicas is how many the primary had at countedAt.
+	replicas  int
+	countedAt time.Time
 }
 
 // pingAfterIdle is the idle time after which a connection is checked with PING before use.
@@ -187,7 +182,7 @@ func (d *dedicated) get(ctx context.Context, c valkey.Client, iam *IAM) valkey.D
 func (d *dedicated) release() {
 	if d.of != nil {
 		d.putBack()
-		d.of, d.conn, d.putBack = nil, nil, nil
+		d.of, d.conn, d.putBack, d.countedAt = nil, nil, nil, time.Time{}
 	}
 }
 
@@ -199,7 +194,7 @@ func (l *publishBatchers) sendBatch(conn *dedicated, batch []*batchJob) {
 	c := conn.get(ctx, batch[0].client, l.g.o.Target.IAM)
 	ctx, cancel := context.WithTimeout(ctx, 2*durability.Timeout+time.Second)
 	defer cancel()
-	if err := l.countReplicas(ctx, c, batch); err != nil {
+	if err := l.chooseReplicas(ctx, conn, batch); err != nil {
 		for _, j := range batch {
 			j.err = err
 			close(j.done)
@@ -239,10 +234,15 @@ func (l *publishBatchers) sendBatch(conn *dedicated, batch []*batchJob) {
 	if waitErr == nil && int(copies) < l.g.o.Worth.Replicas || waitRefused(waitErr) {
 		l.lastShortage.Store(time.Now().Unix())
 	}
+	// The replica may have left since it was counted. The publishes then have all the copies that they can get.
+	alone := waitErr == nil && copies == 0 && durability.Replicas > 0 && l.g.o.Worth.AnyReplica && l.replicasHaveLeft(ctx, conn, batch[0].topic)
 	broken := false
 	for i, j := range batch {
 		j.err = j.parseReply(results[i])
 		j.copies, j.unsynced = int(copies), unsynced
+		if alone && !j.all {
+			j.durability.Replicas = 0
+		}
 		if j.err == nil && waitErr != nil {
 			j.err = errs.New(errs.OutcomeUnknown, "the message is on the primary, and the wait for replicas failed: %v", waitErr)
 		}
@@ -252,56 +252,4 @@ func (l *publishBatchers) sendBatch(conn *dedicated, batch []*batchJob) {
 	if broken || waitErr != nil {
 		conn.release()
 	}
-}
-
-// waitRefused reports whether an error of WAIT is permanent: the command is missing or forbidden.
-func waitRefused(err error) bool {
-	return lacksCommand(err) || isReply(err, "NOPERM")
-}
-
-// countReplicas counts the primary's healthy replicas, and makes the publishes that asked for all replicas wait for that many. If replicas
-// were recently missing and are still too few, it returns an error before anything is published; otherwise each client retry would store
-// another unconfirmed copy.
-func (l *publishBatchers) countReplicas(ctx context.Context, c valkey.DedicatedClient, batch []*batchJob) error {
-	shortage := time.Since(time.Unix(l.lastShortage.Load(), 0)) < shortageWindow
-	if !shortage && !slices.ContainsFunc(batch, func(j *batchJob) bool { return j.all }) {
-		return nil
-	}
-	// XLEN only pins the connection to the topic's shard.
-	results := c.DoMulti(ctx, c.B().Xlen().Key(batch[0].topic).Build(), c.B().Info().Section("replication").Build(),
-		c.B().Wait().Numreplicas(0).Timeout(1).Build())
-	if err := results[2].Error(); waitRefused(err) {
-		return errs.New(errs.Unsupported, "this publish must wait for replicas, and the upstream refuses WAIT (ElastiCache Serverless does not have it), so nothing was stored: %v", err)
-	}
-	info, err := results[1].ToString()
-	if err != nil && !isServerError(err) {
-		return notSentError{err} // nothing was published yet
-	} else if err != nil {
-		return err
-	}
-	fields := parseInfo(info)
-	connected, _ := strconv.Atoi(fields["connected_slaves"])
-	for name, about := range fields {
-		if !strings.HasPrefix(name, "slave") || !strings.Contains(about, "state=") {
-			continue
-		}
-		_, lag, _ := strings.Cut(about, ",lag=")
-		lag, _, _ = strings.Cut(lag, ",")
-		silent, _ := strconv.Atoi(lag) // the replica's lag in seconds; a healthy replica reports to its primary once a second
-		if !strings.Contains(about, "state=online") || silent > replicaLagMax {
-			connected-- // the replica is still syncing or is down, so it cannot confirm
-		}
-	}
-	wanted := l.g.o.Worth.Replicas
-	// Reject the batch for too few replicas only on a primary. A demoted one is left to fail the write with READONLY.
-	if shortage && connected < wanted && fields["role"] == "master" {
-		l.lastShortage.Store(time.Now().Unix())
-		return errs.New(errs.ZonesUnavailable, "the upstream has %d of the %d replicas that have to confirm a message: nothing was stored", connected, wanted)
-	}
-	for _, j := range batch {
-		if j.all {
-			j.durability.Replicas = max(wanted, connected)
-		}
-	}
-	return nil
 }

@@ -17,6 +17,10 @@ import (
 type Worth struct {
 	// Replicas is how many replicas must have the message in memory (WAIT).
 	Replicas int
+	// AnyReplica waits for one replica while one is connected and WAIT works. It promises nothing, so it raises no Level.
+	AnyReplica bool
+	// AllowEviction accepts a server that may evict streams at its memory limit.
+	AllowEviction bool
 	// Fsync makes the primary and Replicas replicas have it on disk as well (WAITAOF). It needs append-only files.
 	Fsync bool
 	// MultiAZLog declares that the service commits every write to a multi-zone log before replying (ElastiCache's synchronous durability
@@ -120,6 +124,8 @@ type Report struct {
 	Problems, Remarks []string
 
 	clock *clock
+	// canWait is set if the server has WAIT, and the user may call it.
+	canWait bool
 }
 
 // Allows returns an error if the upstream has problems or cannot give the durability want.
@@ -235,7 +241,9 @@ func probe(ctx context.Context, c valkey.Client, t Target, w Worth) (Report, err
 	if r.clock.inScripts = err == nil; isServerError(err) && !notWritable(err) && len(r.Problems) == 0 {
 		remark("scripts cannot call TIME, like on ElastiCache Serverless: the gateway passes them the server's time, exact to one round trip")
 	}
-	noWait := lacksCommand(one.Do(ctx, one.B().Wait().Numreplicas(0).Timeout(1).Build()).Error())
+	err = one.Do(ctx, one.B().Wait().Numreplicas(0).Timeout(1).Build()).Error()
+	noWait := lacksCommand(err)
+	r.canWait = !waitRefused(err)
 	if noWait {
 		remark("the server has no WAIT command, like ElastiCache Serverless: publishes with Tercet-Durability: all are refused")
 	}
@@ -256,17 +264,24 @@ func probe(ctx context.Context, c valkey.Client, t Target, w Worth) (Report, err
 			problem("the durability option needs cluster mode: leave --multi-az-log out, or enable cluster mode")
 		case !r.TLS:
 			problem("the durability option needs TLS: write rediss://")
-		case r.Replicas == 0:
-			problem("the durability option needs at least one replica: add one, or leave --multi-az-log out")
+		case r.Replicas == 0: // not fatal: after a failover the replica can be away for minutes, and the log is not
+			remark("no replica is connected, and a cache with the durability option has at least one: check that the option is set to sync")
 		default:
 			remark("the durability option cannot be verified from the server: check that it is set to sync")
 		}
 	}
-	if p := r.MaxMemoryPolicy; strings.HasPrefix(p, "allkeys") { // no key of the gateway has a TTL, so volatile-* evicts none
-		remark("maxmemory-policy is %s: under memory pressure the server may evict whole streams and idempotency keys; set noeviction or a volatile-* policy", p)
+	// No key of the gateway has a TTL, so volatile-* evicts none.
+	if p := r.MaxMemoryPolicy; strings.HasPrefix(p, "allkeys") && fields["maxmemory"] != "0" && !w.AllowEviction {
+		problem("maxmemory-policy is %s, so at its memory limit the server evicts whole streams with their messages: "+
+			"set noeviction or a volatile-* policy, or accept that loss with --allow-eviction", p)
 	}
-	if r.Level.rank == rankMemory {
-		remark("a publish is acknowledged from the primary's memory alone: a failover loses what was not replicated; wait for replicas with --wait-replicas")
+	switch {
+	case r.Level.rank != rankMemory:
+	case w.AnyReplica && r.canWait && r.Replicas > 0:
+	case w.AnyReplica && r.canWait:
+		remark("no replica is connected: until one is, a publish is acknowledged from the primary's memory alone")
+	default:
+		remark("a publish is acknowledged from the primary's memory alone: a failover loses what was not replicated")
 	}
 	if r.Level.rank == rankFsync && w.Replicas == 0 {
 		remark("a publish is acknowledged from the primary's disk alone: a failover loses what was not replicated; wait for replicas with --wait-replicas")

@@ -256,7 +256,7 @@ func TestMultiAZLog(t *testing.T) {
 		info []string
 		says string
 	}{
-		{secured, without(1), "needs Valkey 9.0"}, {secured, without(3), "needs cluster mode"}, {plain, durable, "needs TLS"}, {secured, without(4), "needs at least one replica"},
+		{secured, without(1), "needs Valkey 9.0"}, {secured, without(3), "needs cluster mode"}, {plain, durable, "needs TLS"},
 	} {
 		says(c.info...)
 		report, err := Probe(t.Context(), c.at, Worth{MultiAZLog: true}, Reading{})
@@ -266,6 +266,10 @@ func TestMultiAZLog(t *testing.T) {
 		if err := report.Allows(Level{}); err == nil || len(report.Problems) != 1 || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%v: %v, want that it %s", c.info, err, c.says)
 		}
+	}
+	says(without(4)...)
+	if report, err := Probe(t.Context(), secured, Worth{MultiAZLog: true}, Reading{}); err != nil || report.Allows(Level{rank: rankMultiAZ}) != nil {
+		t.Errorf("while the replica is away: %v, %v", report.Problems, err)
 	}
 	says(durable...)
 	required, err := ParseLevel("multi-az-log")

@@ -125,6 +125,7 @@ func newGateway(ctx context.Context, o Options) (*Gateway, error) {
 		up.Close()
 		return nil, err
 	}
+	g.o.Worth.AnyReplica = o.Worth.AnyReplica && g.report.canWait
 	g.clock = g.report.clock
 	g.waits.init(g)
 	g.batchers.init(g)

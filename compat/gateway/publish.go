@@ -79,7 +79,7 @@ func (g *Gateway) store(ctx context.Context, job *publishJob, repeatable bool) (
 	var broke error
 	err := g.up.call(ctx, repeatable, func(client valkey.Client) (err error) {
 		begun := monotonic()
-		if job.durability.Replicas == 0 && !job.durability.Fsync && !job.all {
+		if job.durability.Replicas == 0 && !job.durability.Fsync && !job.all && !g.batchers.mayHaveReplica() {
 			err = job.run(ctx, client)
 		} else {
 			err = g.batchers.run(ctx, client, job)

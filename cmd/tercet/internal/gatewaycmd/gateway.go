@@ -31,7 +31,9 @@ type gatewayOptions struct {
 	reader, az        string
 	publicHosts       []string
 	waitReplicas      int
+	waitReplicasFlag  *pflag.Flag
 	waitFsync         bool
+	allowEviction     bool
 	multiAZLog        bool
 	waitTimeout       time.Duration
 	requireDurability string
@@ -70,7 +72,9 @@ func (o *gatewayOptions) registerServing(f *pflag.FlagSet) {
 func (o *gatewayOptions) registerUpstream(f *pflag.FlagSet) {
 	o.Options.Register(f)
 	f.StringVar(&o.upstream, "upstream", "", "`address` of the upstream: rediss://user:password@host:port (default: VALKEY_ENDPOINT, or "+defaultUpstream+")")
-	f.IntVar(&o.waitReplicas, "wait-replicas", 0, "number of replicas that must have a message before the publish is acknowledged (WAIT)")
+	f.IntVar(&o.waitReplicas, "wait-replicas", 0, "number of replicas that must have a message before the publish is acknowledged (default: one while one is connected)")
+	o.waitReplicasFlag = f.Lookup("wait-replicas")
+	f.BoolVar(&o.allowEviction, "allow-eviction", false, "start although the upstream's allkeys-* policy can evict messages")
 	f.BoolVar(&o.waitFsync, "wait-fsync", false, "also wait for fsync on the primary and those replicas (WAITAOF)")
 	f.BoolVar(&o.multiAZLog, "multi-az-log", false, "declare that ElastiCache's synchronous durability option is on; refused where that cannot be")
 	f.DurationVar(&o.waitTimeout, "wait-timeout", 5*time.Second, "how long to wait for replicas before the outcome is unknown")
@@ -80,7 +84,8 @@ func (o *gatewayOptions) registerUpstream(f *pflag.FlagSet) {
 }
 
 func (o *gatewayOptions) worth() (gateway.Worth, gateway.Level, error) {
-	w := gateway.Worth{Replicas: o.waitReplicas, Fsync: o.waitFsync, MultiAZLog: o.multiAZLog, Timeout: o.waitTimeout}
+	w := gateway.Worth{Replicas: o.waitReplicas, Fsync: o.waitFsync, MultiAZLog: o.multiAZLog, Timeout: o.waitTimeout,
+		AnyReplica: !o.waitReplicasFlag.Changed && !o.waitFsync && !o.multiAZLog, AllowEviction: o.allowEviction}
 	if o.waitReplicas < 0 {
 		return w, gateway.Level{}, cli.Usage(errors.New("--wait-replicas is negative"))
 	}
@@ -114,9 +119,9 @@ func (a *app) gatewayCommand() *cobra.Command {
 		Long: `Serves the HTTP queue protocol and stores the messages in streams of an upstream server; no Tercet
 cluster is needed. A gateway is stateless, so you can run any number of them.
 
-Durability depends on the upstream, and each response reports it in Tercet-Durability: memory, replicas=N
-(--wait-replicas N), fsync=N (--wait-fsync) or multi-az-log (--multi-az-log). --require-durability
-refuses to start below a level. "tercet gateway test" checks an upstream.`,
+A publish waits for a replica while one is connected. Each response reports what it got in Tercet-Durability:
+memory, replicas=N (which --wait-replicas N demands), fsync=N (--wait-fsync) or multi-az-log (--multi-az-log).
+--require-durability refuses to start below a level. "tercet gateway test" checks an upstream.`,
 		Example: cli.Examples(`
 			tercet gateway --upstream localhost:6379
 			tercet gateway --upstream rediss://app:secret@master.orders.use1.cache.amazonaws.com:6379 --wait-replicas 1
