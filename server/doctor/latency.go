@@ -13,7 +13,7 @@ const (
 	// A node stands out if its figure is outlierMargin above all others', and outlierFactor times theirs.
 	outlierMargin = 10 * time.Millisecond
 	outlierFactor = 4
-	// replaceFailedDisk has no command to paste, because `cluster replace` would at once remove a node that still votes.
+	// replaceFailedDisk has no command to paste, because the node must be stopped first.
 	replaceFailedDisk = "; if the volume is failing, stop the node and replace it (docs/operating.md#replace-a-node)"
 )
 

@@ -42,7 +42,7 @@ func checkScrubs(f *Facts, report report) string {
 			switch {
 			case !n.RepairEnabled:
 				fix = fmt.Sprintf("restart it without --repair=false; or, if the other nodes are in sync and undamaged, "+
-					"run %s", shell.Code("tercet cluster replace %s", n.ID))
+					"stop it and run %s", shell.Code("tercet cluster replace %s", n.ID))
 			case len(n.DamagedPacks) > 0:
 				fix = fmt.Sprintf("keep all data directories; put the file back or make it readable, %s; "+
 					"if every copy is gone for good, run %s", fix, shell.Code("tercet cluster declare-lost %s FILE", n.ID))

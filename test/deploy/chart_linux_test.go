@@ -55,7 +55,7 @@ func testReplacedVolume(t *testing.T, r *release) {
 
 	const volumeName = "get pvc data-tercet-2 -o jsonpath={.spec.volumeName}"
 	old := r.kubectl(volumeName)
-	r.tercet("tercet-0", "cluster replace tercet-2")
+	r.tercet("tercet-0", "cluster replace tercet-2 --force")
 	r.kubectl("patch secret tercet -p", fmt.Sprintf(`{"stringData": {"peer-token": %q}}`, r.tercet("tercet-0", "cluster token create tercet-2")))
 	r.kubectl("delete pvc data-tercet-2 --wait=false")
 	r.kubectl("delete pod tercet-2")

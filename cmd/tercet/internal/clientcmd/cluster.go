@@ -51,23 +51,7 @@ Durability all still requires as many zones as before. Add another node, or lowe
 			tercet cluster remove n2 --server http://127.0.0.1:7301
 			tercet cluster remove n2 -o json`,
 			false, (*api.Client).RemoveMember),
-		a.memberCommand("replace NODE", "Replace a node whose data is lost or damaged",
-			`Removes NODE and lets a new node of the same name join.
-
-For a cluster from 'tercet cluster init', pass --dir. NODE must then be down. The command revokes its host's
-token, and writes a bundle for 'tercet setup' on the new host.
-
-Otherwise, start the new node with an empty data directory:
-
-  tercet cluster token create NODE > NODE.token
-  TERCET_PEER_TOKEN_FILE=NODE.token tercet server --node-id NODE … --join H:P[,H:P]
-
-Leave the token out if the cluster does not issue node certificates. The other nodes keep serving and send
-NODE a snapshot. Publishes with durability all are refused until it is in sync.`, `
-			tercet cluster replace n2 --dir prod --host q4.example.com
-			tercet cluster replace n2 --server http://127.0.0.1:7301
-			tercet cluster replace n2 -o json`,
-			true, (*api.Client).ReplaceMember),
+		a.clusterReplaceCommand(),
 		a.clusterZonesCommand(),
 		a.joinTokenCommand(),
 		a.authorityCommand(),
@@ -152,6 +136,39 @@ func (a *app) memberCommand(use, short, long, example string, joins bool, change
 			}
 			return a.printCluster(s)
 		})
+}
+
+func (a *app) clusterReplaceCommand() *cobra.Command {
+	var force bool
+	replace := func(cl *api.Client, ctx context.Context, id string) (wire.Cluster, error) { //nolint:revive // the form of a method of Client
+		if !force {
+			if _, err := cli.AwaitDown(ctx, cl, id); errors.Is(err, cli.ErrRunning) {
+				return wire.Cluster{}, fmt.Errorf("%w\nhint: stop it first; --force removes it although it may be healthy", err)
+			} else if err != nil {
+				return wire.Cluster{}, err
+			}
+		}
+		return cl.ReplaceMember(ctx, id)
+	}
+	cmd := a.memberCommand("replace NODE", "Replace a node whose data is lost or damaged",
+		`Removes NODE and lets a new node of the same name join. NODE must be down, unless you pass --force.
+
+For a cluster from 'tercet cluster init', pass --dir. The command then revokes the token of the node's host, and
+writes a bundle for 'tercet setup' on the new host.
+
+Otherwise, start the new node with an empty data directory:
+
+  tercet cluster token create NODE > NODE.token
+  TERCET_PEER_TOKEN_FILE=NODE.token tercet server --node-id NODE … --join H:P[,H:P]
+
+Leave the token out if the cluster does not issue node certificates. The other nodes keep serving and send
+NODE a snapshot. Publishes with durability all are refused until it is in sync.`, `
+			tercet cluster replace n2 --dir prod --host q4.example.com
+			tercet cluster replace n2 --server http://127.0.0.1:7301
+			tercet cluster replace n2 -o json`,
+		true, replace)
+	cmd.Flags().BoolVar(&force, "force", false, "replace the node although it is running")
+	return cmd
 }
 
 func (a *app) clusterZonesCommand() *cobra.Command {

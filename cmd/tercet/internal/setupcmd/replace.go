@@ -7,23 +7,17 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/host/bundle"
 	"tercet.dev/tercet/cmd/tercet/internal/host/clusterdir"
-	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/wire"
 )
 
-const (
-	// joinSeconds is how long a replacement's bundle is valid, like the invitation to its node.
-	joinSeconds = 24 * 60 * 60
-	// silenceTimeout is longer than the members take to notice that a host is down.
-	silenceTimeout = 5 * time.Second
-)
+// joinSeconds is how long a replacement's bundle is valid, like the invitation to its node.
+const joinSeconds = 24 * 60 * 60
 
 // extendReplace adds --dir to `tercet cluster replace`.
 func (a *app) extendReplace(cmd *cobra.Command) {
@@ -40,6 +34,8 @@ func (a *app) extendReplace(cmd *cobra.Command) {
 		switch {
 		case !given("dir", "host", "tls-cert", "tls-key"):
 			return withoutBundle(cmd, args)
+		case given("force"):
+			return cli.Usage(errors.New("with --dir the node must be down, so --force does not apply"))
 		case dir == "":
 			return cli.Usage(errors.New("a bundle needs --dir, the directory of `tercet cluster init`"))
 		case given("context", "server", "token-file", "ca", "cert", "key", "timeout"):
@@ -64,7 +60,10 @@ func (c *cluster) replace(ctx context.Context, id, host string) error {
 	if err := d.CheckNode(n); err != nil {
 		return cli.Usage(err)
 	}
-	wasMember, err := c.awaitDown(ctx, id)
+	wasMember, err := cli.AwaitDown(ctx, c.client, id)
+	if errors.Is(err, cli.ErrRunning) {
+		return fmt.Errorf("%w; to replace it, stop it first; if it is the replacement, run: %s", err, finishLine(d))
+	}
 	if err != nil {
 		return err
 	}
@@ -95,21 +94,6 @@ func (c *cluster) replace(ctx context.Context, id, host string) error {
 	}
 	c.Note("%s is removed, and its host's token is revoked; the new bundle is valid once, for 24 hours", id)
 	return c.printBundles(d, bundle.Nodes{n}, "  "+finishLine(d))
-}
-
-// awaitDown refuses a node that runs, so that a mistyped or repeated command removes no healthy member.
-func (c *cluster) awaitDown(ctx context.Context, id string) (isMember bool, _ error) {
-	for start := time.Now(); ; {
-		status, err := c.client.Cluster(ctx)
-		m, found := member(status, id)
-		if err != nil || !found || m.Unreachable {
-			return found, err
-		}
-		if time.Since(start) > silenceTimeout || !syncutil.Sleep(ctx, pollInterval) {
-			return true, cli.WithExit(cli.ExitPrecondition, fmt.Errorf("%s is running, so nothing was changed; to replace it, "+
-				"stop it first; if it is the replacement, run: %s", id, finishLine(c.dir)))
-		}
-	}
 }
 
 // revokeOldTokens revokes the tokens in the node's earlier bundles.
