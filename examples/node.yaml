@@ -38,7 +38,7 @@ auth:
   # oidc:
   #   - issuer: https://oidc.example.com
   #     audience: tercet
-  #     claims: {project_id: [prj_shop], environment: [production]}   # without them, all of the audience's tokens pass
+  #     claims: {project_id: [prj_shop], environment: [production]}   # {} lets all of the audience's tokens pass
   #     scopes: [publish, receive]
 # Host names to accept in the Host header, besides IP addresses and localhost.
 public-host: [queue.example.com]

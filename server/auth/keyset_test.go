@@ -19,7 +19,7 @@ func TestIssuerDown(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	var log bytes.Buffer
 	a, err := New(Options{
-		Issuers: []Issuer{{Issuer: i.URL, Audience: "tercet", Scopes: []string{"publish"}}},
+		Issuers: []Issuer{{Issuer: i.URL, Audience: "tercet", Scopes: []string{"publish"}, Claims: map[string][]string{}}},
 		Client:  i.Client(), Now: func() time.Time { return now }, Logger: hclog.New(&hclog.LoggerOptions{Output: &log}),
 	})
 	if err != nil {

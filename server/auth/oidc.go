@@ -28,7 +28,7 @@ type Issuer struct {
 	Audience string `yaml:"audience"`
 	// JWKSURL is the URL of the issuer's keys. By default it comes from the discovery document.
 	JWKSURL string `yaml:"jwks-url"`
-	// Claims lists required claims, each with its accepted values.
+	// Claims lists required claims, each with its accepted values. With Scopes it must not be nil, but it may be empty.
 	Claims map[string][]string `yaml:"claims"`
 	// Scopes are granted to every accepted token. ScopesClaim names a claim with further scopes, as a list or separated by spaces. Values
 	// in it that are not Tercet scopes are ignored.
@@ -85,6 +85,10 @@ func newIssuer(c Issuer, client *http.Client, now func() time.Time, log hclog.Lo
 		if i.scopes, err = ParseScopes(c.Scopes); err != nil {
 			return nil, fmt.Errorf("issuer %s: %w", c.Issuer, err)
 		}
+	}
+	if len(c.Scopes) > 0 && c.Claims == nil {
+		return nil, fmt.Errorf("issuer %s: claims is required with scopes: an audience can be shared, as by all of a team's "+
+			"projects and previews. Require a claim such as the project's ID, or write `claims: {}` to accept all of its tokens", c.Issuer)
 	}
 	if err := c.Limits.Check(); err != nil {
 		return nil, fmt.Errorf("issuer %s: %w", c.Issuer, err)

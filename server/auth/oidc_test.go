@@ -250,7 +250,7 @@ func mustPKIX(t *testing.T, key any) []byte {
 // TestIssuerOfAnotherName: keys are not taken from a discovery document that is somebody else's.
 func TestIssuerOfAnotherName(t *testing.T) {
 	i := newLocalIssuer(t)
-	a, err := New(Options{Issuers: []Issuer{{Issuer: i.URL + "/", Audience: "tercet", Scopes: []string{"publish"}}}, Client: i.Client()})
+	a, err := New(Options{Issuers: []Issuer{{Issuer: i.URL + "/", Audience: "tercet", Scopes: []string{"publish"}, Claims: map[string][]string{}}}, Client: i.Client()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -261,11 +261,12 @@ func TestIssuerOfAnotherName(t *testing.T) {
 }
 
 func TestIssuerConfig(t *testing.T) {
-	good := Issuer{Issuer: "https://issuer.example", Audience: "tercet", Scopes: []string{"publish"}}
+	good := Issuer{Issuer: "https://issuer.example", Audience: "tercet", Scopes: []string{"publish"}, Claims: map[string][]string{}}
 	for what, change := range map[string]func(*Issuer){
 		"plain http":        func(i *Issuer) { i.Issuer = "http://issuer.example" },
 		"no URL":            func(i *Issuer) { i.Issuer = "issuer" },
 		"keys over http":    func(i *Issuer) { i.JWKSURL = "http://issuer.example/keys" },
+		"no claims":         func(i *Issuer) { i.Claims = nil },
 		"no audience":       func(i *Issuer) { i.Audience = "" },
 		"no scopes":         func(i *Issuer) { i.Scopes = nil },
 		"unknown scope":     func(i *Issuer) { i.Scopes = []string{"root"} },
@@ -291,7 +292,7 @@ func TestIssuerConfig(t *testing.T) {
 func FuzzCheck(f *testing.F) {
 	a, err := New(Options{
 		Tokens:  []Token{{Name: "t", SHA256: hashOf("the token"), Scopes: []string{"publish"}}},
-		Issuers: []Issuer{{Issuer: "http://127.0.0.1:1", Audience: "tercet", Scopes: []string{"publish"}}},
+		Issuers: []Issuer{{Issuer: "http://127.0.0.1:1", Audience: "tercet", Scopes: []string{"publish"}, Claims: map[string][]string{}}},
 	})
 	if err != nil {
 		f.Fatal(err)

@@ -10,7 +10,7 @@ func TestResume(t *testing.T) {
 	a, err := New(Options{
 		Tokens: []Token{{Name: "old", SHA256: hash, Scopes: []string{"publish:orders"}, Expires: time.Unix(1, 0)}},
 		Issuers: []Issuer{
-			{Issuer: "https://fixed.example.com", Audience: "q", Scopes: []string{"publish:orders"}},
+			{Issuer: "https://fixed.example.com", Audience: "q", Scopes: []string{"publish:orders"}, Claims: map[string][]string{}},
 			{Issuer: "https://claims.example.com", Audience: "q", ScopesClaim: "scope"},
 		},
 	})

@@ -57,7 +57,7 @@ func TestTokens(t *testing.T) {
     - {name: slow, sha256: %s, scopes: ["publish"], limits: {requests-per-second: 0.001, burst: 2}}
     - {name: small, sha256: %s, scopes: ["publish"], limits: {bytes-per-day: 250}}
   oidc:
-    - {issuer: %q, audience: tercet, jwks-url: %q, scopes: ["publish"]}
+    - {issuer: %q, audience: tercet, jwks-url: %q, scopes: ["publish"], claims: {}}
 `, hash("all-secret"), hash("orders-secret"), hash("slow-secret"), hash("small-secret"), issuer.URL, issuer.URL+"/keys"), 0o600); err != nil {
 		t.Fatal(err)
 	}
