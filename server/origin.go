@@ -3,6 +3,7 @@ package server
 import (
 	"net/http"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"tercet.dev/tercet/internal/errs"
@@ -23,12 +24,22 @@ func (s *Server) checkHostName(r *http.Request) *errs.Error {
 		return nil
 	}
 	host := normalHost(r.Host)
-	if _, err := netip.ParseAddr(host); err != nil && !s.hosts[host] && !s.hosts["*"] {
+	if _, err := netip.ParseAddr(host); err != nil && !s.hosts[host] && !s.hosts["*"] && !(s.hosts[ContainerHosts] && isContainerName(host)) {
 		return errs.New(errs.MisdirectedHost, "the Host header is not an address or name of this node")
 	}
 	h := strings.Clone(r.Host)
 	s.hostSeen.Store(&h)
 	return nil
+}
+
+// ContainerHosts is the entry of Options.PublicHosts that stands for the names which containers have.
+const ContainerHosts = "@containers"
+
+// isContainerName reports whether a host is a name of Docker, Podman or Kubernetes. No public DNS server answers for
+// those, so a web page cannot rebind one.
+func isContainerName(host string) bool {
+	suffixes := []string{".svc", ".cluster.local", ".internal", ".localhost", ".dns.podman"}
+	return !strings.Contains(host, ".") || slices.ContainsFunc(suffixes, func(s string) bool { return strings.HasSuffix(host, s) })
 }
 
 // normalHost lower-cases a host and strips its port, trailing dot and IPv6 brackets.

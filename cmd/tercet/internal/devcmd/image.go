@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/container/image"
 	"tercet.dev/tercet/cmd/tercet/internal/local"
 	"tercet.dev/tercet/internal/input/shell"
+	"tercet.dev/tercet/server"
 )
 
 // adaptDevToImage moves the data of `tercet dev` to the volume, and adds --insecure, which opens its ports.
@@ -35,7 +36,7 @@ func (o *devOptions) exposedArgs(cluster *local.Options, node int) []string {
 	if !o.exposed {
 		return nil
 	}
-	args := []string{"--insecure", "--public-host", "*", "--push-allow", image.Networks, "--http", fmt.Sprint("0.0.0.0:", cluster.HTTPPort+node)}
+	args := []string{"--insecure", "--public-host", server.ContainerHosts, "--push-allow", image.Networks, "--http", fmt.Sprint("0.0.0.0:", cluster.HTTPPort+node)}
 	if cluster.ValkeyPort != 0 {
 		args = append(args, "--valkey", fmt.Sprint("0.0.0.0:", cluster.ValkeyPort+node))
 	}

@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/container/image"
+	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/daemon"
 )
 
@@ -49,7 +50,7 @@ func (o *serverOptions) lacksAuthentication() bool {
 func imageDefaults(insecure bool) map[string]string {
 	defaults := map[string]string{"node-id": "n1", "data": standaloneData, "http": "0.0.0.0:7300", "valkey": "0.0.0.0:6379"}
 	if insecure {
-		defaults["public-host"], defaults["flush-allowed"], defaults["push-allow"] = "*", "true", image.Networks
+		defaults["public-host"], defaults["flush-allowed"], defaults["push-allow"] = server.ContainerHosts, "true", image.Networks
 	}
 	return defaults
 }
