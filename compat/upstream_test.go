@@ -537,6 +537,9 @@ func TestPassThroughUser(t *testing.T) {
 		c.want("SORT own:l GET #", "*1|$1|1")
 		c.want("PUBLISH alerts:1 x", ":0")
 		c.want("PUBLISH other x", channel)
+		for _, name := range []string{"eval", "eval_ro", "evalsha", "fcall"} {
+			c.want(name+" return(redis.call('get','secret')) 1 own:l", "-NOPERM User app has no permissions to run the '"+name+"' command")
+		}
 	}
 	// In a transaction of the upstream's, too, and whatever C takes for the end of a name.
 	dial(t, addr).want("ACL SETUSER app -config", "+OK")

@@ -2,6 +2,7 @@ package passthrough
 
 import (
 	"slices"
+	"strings"
 
 	"tercet.dev/tercet/compat/internal/access/acl"
 	"tercet.dev/tercet/compat/internal/access/permit"
@@ -69,6 +70,10 @@ func (c *Client) upstreamPermission(spec *command.Spec, name string, args [][]by
 			verdict, object = acl.DeniedKey, c.keyUses[i].Index
 		}
 	}
+	// The upstream runs a script as Tercet's own user there, so the script could use keys that it does not declare.
+	if verdict == acl.Allowed && !c.request.User.AllKeys() && runsScript(name) {
+		verdict = acl.DeniedCommand
+	}
 	if verdict == acl.Allowed {
 		c.checked = a
 		return ""
@@ -78,6 +83,14 @@ func (c *Client) upstreamPermission(spec *command.Spec, name string, args [][]by
 		what = string(args[object])
 	}
 	return c.conn.Deny(name, verdict, what)
+}
+
+func runsScript(name string) bool {
+	switch strings.TrimSuffix(name, "_ro") {
+	case "eval", "evalsha", "fcall":
+		return true
+	}
+	return false
 }
 
 // side is where a command runs: in Tercet (sideLog) or on the upstream.
