@@ -39,7 +39,7 @@ const ContainerHosts = "@containers"
 // those, so a web page cannot rebind one.
 func isContainerName(host string) bool {
 	suffixes := []string{".svc", ".cluster.local", ".internal", ".localhost", ".dns.podman"}
-	return !strings.Contains(host, ".") || slices.ContainsFunc(suffixes, func(s string) bool { return strings.HasSuffix(host, s) })
+	return host != "" && !strings.Contains(host, ".") || slices.ContainsFunc(suffixes, func(s string) bool { return strings.HasSuffix(host, s) })
 }
 
 // normalHost lower-cases a host and strips its port, trailing dot and IPv6 brackets.
