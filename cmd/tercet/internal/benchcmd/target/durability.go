@@ -29,7 +29,7 @@ func tercetDurability(zones int) Durability {
 
 // fsyncSetting returns what one Valkey server has done with a write when it replies. Disks is 0, 1 or Unknown.
 func (v *Valkey) fsyncSetting(ctx context.Context, addr string) Durability {
-	c := commander(addr, v.login)
+	c := commander(addr, v.loginAt(addr))
 	defer c.Close()
 	setting := func(name string) string {
 		reply, _ := c.Do(ctx, "CONFIG", "GET", name) // hosted servers refuse it

@@ -57,8 +57,17 @@ func command(ctx context.Context, addr string, login bench.Login, args ...string
 	return reply, commandError(addr, login, err)
 }
 
+// loginAt returns the login for a server. A replica can announce any address to its primary, so such an address gets the
+// password only behind a verified certificate.
+func (v *Valkey) loginAt(addr string) bench.Login {
+	if v.UsesTLS() || !slices.Contains(v.info.replicas(), addr) || slices.Contains(v.members, addr) {
+		return v.login
+	}
+	return bench.Login{}
+}
+
 func (v *Valkey) readInfo(ctx context.Context, addr string) (info, error) {
-	reply, err := command(ctx, addr, v.login, "INFO")
+	reply, err := command(ctx, addr, v.loginAt(addr), "INFO")
 	return parseInfo(strings.Join(reply, "")), err
 }
 
