@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"path/filepath"
 	"time"
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/datadir"
+	"tercet.dev/tercet/wal"
 )
 
 // Mixed releases (decision 15). The replicated state holds a feature level. Each node reports the highest level that its release
@@ -56,6 +58,18 @@ func (n *Node) checkStoredLevel() error {
 			"featureLevel", have, "upgrade", UpgradeAtOnce)
 	}
 	return nil
+}
+
+// PeekLevel returns the feature level after the last command in the log of a data directory, or 0 if it finds none.
+// The directory's node may be running, with any release.
+func PeekLevel(dir string) (level uint32, _ error) {
+	err := wal.Peek(filepath.Join(dir, "wal"), func(r *wal.Record) error {
+		if info, err := proto.InspectEntry(r.Data); err == nil && r.Kind == "entry" && info.Commands > 0 {
+			level = max(level, info.LevelAfter)
+		}
+		return nil
+	})
+	return level, err
 }
 
 // checkRelease fails if the node that sent an introduction supports no level at which this one serves.
