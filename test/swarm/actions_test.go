@@ -34,7 +34,7 @@ const (
 	anyNode    = " cell=0|1|2 node=leader|leader|0|1|2"
 	anyRead    = " by=GET|GET|MGET|EVAL|EVAL_RO|MULTI "
 	anyKey     = " slot=0|0|1|2 "
-	// Only these shapes run the binary under test alone. The release has known faults of repair.
+	// Only these shapes run the binary under test alone.
 	unmixed = "one three regions " + celled
 	celled  = "cells small-cells"
 	routed  = "regional-cells " + celled

@@ -192,9 +192,8 @@ func (a *app) publishOne(x args) (ok bool) {
 	a.published(m, p.Outcome, p.ID)
 	if x.has("hold") && p.Outcome != harness.No {
 		g := a.group(x["hold"])
-		if g.fate(m).deliveries++; a.w.current() {
-			g.fate(m).holds++
-		}
+		g.fate(m).deliveries++
+		g.fate(m).holds++
 		var sent struct{ Hold wire.Hold }
 		if decode(p.Answer, &sent) && sent.Hold.Status == "held" {
 			a.settle(g, m, sent.Hold.ReceiptHandle, []string{"ack", "abandon", "release"}[m.number%3])
@@ -279,7 +278,7 @@ func (a *app) consume(x args) {
 	backlog := args{"count": x["count"]}
 	if name, value, ok := strings.Cut(x["under"], ":"); ok && !a.w.isGateway() {
 		limit := args{"group": x["group"], name: value}
-		if name == "maxDeliveries" && x["group"] == "c" && a.w.current() { // its abandoned messages cause notices
+		if name == "maxDeliveries" && x["group"] == "c" { // its abandoned messages cause notices
 			limit["deadLetterTopic"] = "1"
 		}
 		if a.configureGroup(limit); name == "ordered" || name == "keyConcurrency" {
@@ -292,7 +291,7 @@ func (a *app) consume(x args) {
 			break
 		}
 	}
-	if g := a.group(x["group"]); g.exists && a.w.current() && !a.w.isGateway() && !a.w.disturbed.Load() {
+	if g := a.group(x["group"]); g.exists && !a.w.isGateway() && !a.w.disturbed.Load() {
 		a.auditStory(g)
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/wire"
@@ -56,7 +55,7 @@ func (w *world) audit() {
 	w.await(auditTime, (*app).auditStream)
 	w.await(auditTime, func(a *app) (string, error) { return "jobs", a.auditJobs() })
 	w.await(auditTime, (*app).balanceGroups)
-	if w.current() && !w.isGateway() {
+	if !w.isGateway() {
 		w.auditDoctor()
 	}
 	w.checkIntact()
@@ -121,7 +120,7 @@ func (a *app) liftLimits() (rule string, err error) {
 		}
 		x := args{"group": g.name}
 		for _, s := range settings.Groups {
-			if s.Name != "ordered" && s.Name != "park" && (s.Level < feature.Max || a.w.current()) {
+			if s.Name != "ordered" && s.Name != "park" {
 				x[s.Name] = "0"
 			}
 		}
@@ -175,7 +174,7 @@ func (a *app) balanceGroups() (rule string, err error) {
 	}
 	a.drain()
 	for _, g := range a.groups {
-		if a.w.isGateway() || !a.w.current() {
+		if a.w.isGateway() {
 			if rule, err := a.balance(g, nil); err != nil {
 				return rule, err
 			}

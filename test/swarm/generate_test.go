@@ -9,7 +9,6 @@ import (
 	"strings"
 	"sync"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/test/harness"
@@ -106,9 +105,6 @@ func newProfile(rng *rand.Rand, shape string, app bool) (p profile) {
 		for _, param := range a.parameters() {
 			if _, drawn := enabled[param.name]; !drawn {
 				enabled[param.name] = rng.IntN(3) == 0 && (shape != "gateway" || !slices.Contains(gatewayLacks, param.name))
-				if s := settings.Groups.Find(param.name); s != nil && s.Level == feature.Max && shape == "upgrade" {
-					enabled[param.name] = false // the release does not know it
-				}
 			}
 			if !param.optional || enabled[param.name] {
 				v := param.values

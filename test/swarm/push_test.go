@@ -69,11 +69,8 @@ func (a *app) newEndpoint(x args) (*endpoint, object) {
 	e := &endpoint{group: g, deployment: x["deployment"], reply: x["reply"], failsEvery: max(1, x.int("every")), created: a.clock.now(),
 		rate: numbers["rate"], burst: cmp.Or(numbers["burst"], uint64(x.int("batchSize")))}
 	e.slow = x.has("rate") || x.has("keyRate")
-	if !a.w.current() || e.reply == "413" { // the request after a 413 is the same delivery
+	if e.reply == "413" { // the request after a 413 is the same delivery
 		e.rate = 0
-	}
-	if !a.w.current() && e.reply == "204" { // the release takes it to acknowledge payloads that it never sent
-		e.reply = "ack"
 	}
 	fields["topic"], fields["consumerGroup"] = a.topic, g.name
 	e.url = fmt.Sprint(a.w.endpoints.URL, "/", a.topic, "/", len(a.endpoints))
@@ -100,7 +97,7 @@ func (a *app) newEndpoint(x args) (*endpoint, object) {
 	}
 	a.endpoints = append(a.endpoints, e)
 	g.pushed, g.parks = true, g.parks || x.has("park")
-	g.limitDeliveries(numbers["maxDeliveries"], a.w.current() && (x.has("park") || g.config.limit("park") > 0))
+	g.limitDeliveries(numbers["maxDeliveries"], x.has("park") || g.config.limit("park") > 0)
 	return e, fields
 }
 

@@ -44,9 +44,6 @@ func (a *app) deploy(x args) {
 	a.discoverGroups()
 	a.publish(args{"count": "2", "delay": x["backlog"]})
 	previous, began := a.deployment, a.clock.now()
-	if x = maps.Clone(x); !a.w.current() {
-		delete(x, "handOver")
-	}
 	a.handsOver = a.handsOver || x.has("handOver")
 	if !x.has("same") || a.deployment == "" {
 		a.deployment = map[string]string{"": "blue", "blue": "green", "green": "blue"}[a.deployment]
@@ -107,7 +104,7 @@ func (a *app) deploy(x args) {
 	if x.has("late") {
 		a.publish(args{"count": "2", "deployment": previous})
 		for _, e := range pruned {
-			if a.w.current() && e.deployment == previous && !contested && a.clock.atMost(began) < 15*time.Minute {
+			if e.deployment == previous && !contested && a.clock.atMost(began) < 15*time.Minute {
 				e.owed = len(a.messages)
 			}
 		}
@@ -139,7 +136,7 @@ func (a *app) discoverGroups() {
 func (a *app) writeProject(dir string, subscription object, ofTrigger args) (entry object) {
 	trigger := object{"type": wire.PushV2Beta, "topic": a.topic}
 	entry = object{"file": filepath.Join(dir, "vercel.json"), "app": subscription["url"]}
-	if group := subscription["consumerGroup"]; group == "b" && a.w.current() {
+	if group := subscription["consumerGroup"]; group == "b" {
 		entry["keepGroups"] = object{routeGroup: group}
 	} else if group != routeGroup {
 		trigger["type"], trigger["consumer"] = wire.PushV1Beta, group

@@ -16,7 +16,7 @@ var printedSecret = regexp.MustCompile(`whsec_\S+`)
 // checkSignature checks that a route keeps its first secret through rollouts and rollbacks. A subscription
 // from outside the manifest brings its own, and a restored cluster may predate it.
 func (a *app) checkSignature(g *group, header http.Header, body []byte) {
-	if !a.w.current() || a.w.regrown.Load() || slices.ContainsFunc(a.endpoints, func(e *endpoint) bool { return e.group == g && !e.applied }) {
+	if a.w.regrown.Load() || slices.ContainsFunc(a.endpoints, func(e *endpoint) bool { return e.group == g && !e.applied }) {
 		return
 	}
 	signs := func(secret string) bool {

@@ -20,7 +20,7 @@ type token struct {
 	tried bool
 }
 
-// revocationTime is twice the second within which a revocation is in force in other cells, and in the release.
+// revocationTime is twice the second within which a revocation is in force in other cells.
 // Within a cluster it is in force when its reply arrives.
 const revocationTime = 2 * time.Second
 
@@ -68,7 +68,7 @@ func (a *app) token(x args) {
 func (a *app) tryRevoked() {
 	var running sync.WaitGroup
 	for _, t := range a.tokens {
-		spreading := (a.w.hasCells() || !a.w.current()) && time.Since(t.revoked) < revocationTime
+		spreading := a.w.hasCells() && time.Since(t.revoked) < revocationTime
 		if t.revoked.IsZero() || spreading || t.tried && !a.auditing {
 			continue
 		}

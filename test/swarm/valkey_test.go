@@ -62,7 +62,7 @@ func (s session) do(in string, commands ...[]string) (last valkey.ValkeyMessage,
 	var results []valkey.ValkeyResult
 	s.a.unlocked(func() { results = s.DoMulti(ctx, built...) })
 	for _, result := range results {
-		s.a.applies("valkey", result.NonValkeyError() == nil && s.a.w.current())
+		s.a.applies("valkey", result.NonValkeyError() == nil)
 		var err error
 		if last, err = result.ToMessage(); last.IsArray() {
 			items, _ := last.ToArray()
@@ -82,7 +82,7 @@ func (s session) do(in string, commands ...[]string) (last valkey.ValkeyMessage,
 		// A payload is unavailable while the file of every copy is hidden.
 		limited = limited || strings.Contains(err.Error(), "cannot be read now") &&
 			!slices.ContainsFunc(s.a.w.cells[0].nodes, func(n *node) bool { return !n.hidden })
-		if replied && !limited && !refusal.MatchString(err.Error()) && !strings.Contains(err.Error(), "outcome unknown") && s.a.w.current() {
+		if replied && !limited && !refusal.MatchString(err.Error()) && !strings.Contains(err.Error(), "outcome unknown") {
 			s.a.violate("valkey-"+strings.ToLower(name), "%s %s: %v", in, name, err)
 		}
 		return last, harness.Unknown
@@ -172,7 +172,7 @@ func (a *app) enqueue(x args) {
 		_, o := s.do(cmp.Or(x["in"], "multi"), commands...)
 		a.jobs = append(a.jobs, jobs{count: count(x), outcome: o})
 	})
-	if last := len(a.jobs) - 1; last >= 0 && a.w.current() && !a.abandonPop() {
+	if last := len(a.jobs) - 1; last >= 0 && !a.abandonPop() {
 		a.jobs[last].popped = true
 	}
 }
@@ -265,7 +265,7 @@ func (a *app) watch(x args) {
 		}
 		a.watched--
 		later, _ := s.do("", []string{"CLIENT", "ID"})
-		if a.applies("watch", later.String() == id.String()) && reply.IsNil() != x.has("touch") && (a.w.current() || x.has("touch")) {
+		if a.applies("watch", later.String() == id.String()) && reply.IsNil() != x.has("touch") {
 			a.violate("watch", "the key was changed: %t; EXEC aborted: %t", x.has("touch"), reply.IsNil())
 		}
 	})

@@ -218,10 +218,6 @@ func (w *world) balance(others ...*node) {
 	w.front.Store(new(append(front, others...)))
 }
 
-// current reports whether only the binary under test has run. The latest release has known faults in
-// its counters and on the Valkey port, which stay until the upgrade is finalized.
-func (w *world) current() bool { return w.shape != "upgrade" }
-
 func (w *world) hasCells() bool { return strings.HasSuffix(w.shape, "cells") }
 
 func (w *world) hasRegions() bool { return strings.HasPrefix(w.shape, "region") }
