@@ -192,8 +192,15 @@ func TestClusterOfAReleaseIsRestoredInPlace(t *testing.T) {
 // The release writes the bundles of a restore, and its first host is interrupted. The second host keeps the release's files.
 func TestRestoreOfAReleaseContinues(t *testing.T) {
 	t.Parallel()
+	for _, version := range []string{"0.10.0", "0.11.0"} {
+		t.Run(version, func(t *testing.T) { continueRestore(t, version) })
+	}
+}
+
+func continueRestore(t *testing.T, version string) {
+	t.Parallel()
 	o := newOperator(t)
-	o.env = append(o.env, "RELEASED="+harness.BinaryOfRelease(t, "0.10.0"))
+	o.env = append(o.env, "RELEASED="+harness.BinaryOfRelease(t, version))
 	o.run(`mv tercet current; ln -s "$RELEASED" tercet`)
 	o.found("")
 	o.run("tercet send orders kept" + asApplication + "\nsh host1.daily\ntercet cluster change prod --new-backup-key --backup-keep 30")

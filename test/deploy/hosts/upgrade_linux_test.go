@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"tercet.dev/tercet/engine/feature"
 )
 
 // TestUpgradePage upgrades a release's cluster as the manual says, beside a ledger, with a way back before and after finalizing.
 func TestUpgradePage(t *testing.T) {
-	for _, version := range []string{"0.9.0", "0.10.0"} {
+	for _, version := range []string{"0.9.0", "0.10.0", "0.11.0"} {
 		t.Run(version, func(t *testing.T) {
 			onSiteOfRelease(t, version, func(s *site) { s.followUpgradePage(version) })
 		})
@@ -53,6 +55,7 @@ func (s *site) followUpgradePage(version string) {
 		s.run(strings.ReplaceAll(steps[2], "q2.", fmt.Sprintf("q%d.", i)), "is in sync")
 	}
 	s.run(steps[4], "in sync: ")
+	s.run("tercet cluster status -o json --context prod | tr -d ' '", fmt.Sprintf(`"featureLevel":%d`, feature.Max))
 	ledger.verify()
 
 	// The other hosts' settings still have the address of the node that is replaced.
