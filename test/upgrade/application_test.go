@@ -52,7 +52,6 @@ func TestApplicationOfRelease050(t *testing.T) {
 	send("dpl_1", "later")
 
 	restart()
-	deploy("dpl_2", "second") // the new CLI at the old level
 	s.cli("cluster finalize")
 	if kept := deploy("dpl_3", "second"); kept != secret || secret == "" {
 		t.Errorf("the secret %q became %q", secret, kept)

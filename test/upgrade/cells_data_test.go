@@ -2,7 +2,6 @@ package upgrade
 
 import (
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -26,20 +25,12 @@ type storedCells struct {
 
 // newCells makes three cells of one node each, with their data below dir, and does not start them.
 //
-// Cells find each other by their stored peer addresses, so those are fixed. They are below the range of package freeport,
-// and reserved in its way, by a UDP socket. Concurrent runs therefore take turns.
+// Cells find each other by their stored peer addresses, so those are fixed.
 func newCells(t *testing.T, binary, dir string) (cells []*harness.Node) {
-	const firstPort = 9871
-	harness.Until(t, 2*time.Minute, "the cells' ports", func() error {
-		reservation, err := net.ListenPacket("udp", fmt.Sprint("127.0.0.1:", firstPort))
-		if err == nil {
-			t.Cleanup(func() { reservation.Close() })
-		}
-		return err
-	})
+	peers := reservePeers(t, 9871)
 	for i := range 3 {
 		n := harness.New(t, options(1, binary)).Nodes[0]
-		n.Data, n.Peer = filepath.Join(dir, fmt.Sprint("cell", i)), fmt.Sprint("127.0.0.1:", firstPort+i)
+		n.Data, n.Peer = filepath.Join(dir, fmt.Sprint("cell", i)), peers[i]
 		cells = append(cells, n)
 	}
 	return cells

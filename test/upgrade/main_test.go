@@ -6,7 +6,8 @@
 //
 //	go test -tags integration ./test/upgrade -run 'TestWrite(Tail|BackupUnderLoad)/^0.11.0$' -write
 //
-// TestWriteTestdata writes the other files of the latest release, and TestWriteCells the cells of 0.3.0.
+// TestWriteTestdata writes the other files of the latest release, TestWriteCells the cells of 0.3.0, and
+// TestWriteKilledCluster the cluster of 0.2.0.
 package upgrade
 
 import (

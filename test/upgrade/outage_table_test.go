@@ -66,14 +66,3 @@ var availabilities = []availability{
 		"GET k", "SET k v", "XADD s * f v", "MULTI; GET k; EXEC", "EVAL return(redis.call('GET','k')) 0"}},
 	{"Valkey: changes of users", "ynn-y", []string{"ACL SETUSER v$n off"}},
 }
-
-// An exception is an operation that a release answered and this build does not. The only valid reasons
-// are that the answer was wrong, or let a revoked credential act through a leader.
-type exception struct {
-	operation string
-	outage    outage
-}
-
-var exceptions = map[exception]string{
-	{"consume spread", noQuorum}: "0.3.0 forwarded to other cells without its own quorum, also for a revoked token",
-}

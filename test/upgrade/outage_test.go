@@ -12,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/resptest"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -34,12 +33,12 @@ func TestManualHasTheTableOfAvailability(t *testing.T) {
 	}
 }
 
-// TestOutages checks that this build answers exactly what the table says, and that no release answered more.
+// TestOutages checks that this build answers exactly what the table says, and that no release since 0.9.0 answered more.
 //
 //tier:processes current/stored
 func TestOutages(t *testing.T) {
 	testenv.Integration(t)
-	for _, r := range append([]release{{"current", latest.level}}, releases...) {
+	for _, r := range append([]release{{"current", latest.level}}, rollingReleases...) {
 		t.Run(r.version, func(t *testing.T) {
 			base := outageRun{released: r.version != "current", binary: harness.Binary(t)}
 			if base.released {
@@ -50,9 +49,6 @@ func TestOutages(t *testing.T) {
 					t.Parallel()
 					var all sync.WaitGroup // the runs mostly wait, so they do not count against -parallel
 					for _, shape := range []string{"cluster", "cluster-upstream", "cluster-as-cell", "cells", "cells-upstream"} {
-						if strings.Contains(shape, "cell") && r.level < feature.Level4 {
-							continue
-						}
 						all.Go(func() { t.Run(shape, func(t *testing.T) { new(base).run(t, shape, credentials == "stored") }) })
 					}
 					all.Wait()
@@ -151,10 +147,7 @@ func (r *outageRun) populate(root *harness.Node, home int, cells ...*harness.Nod
 	}
 	r.message = s.publish("t", "before the outage")
 	if r.stored {
-		scopes := `"admin","publish","receive"`
-		if featureLevel(s) >= feature.Level3 {
-			scopes += `,"monitor"`
-		}
+		scopes := `"admin","publish","receive","monitor"`
 		s.call("POST /v1/tokens", fmt.Sprintf(`{"name":"admin","scopes":[%s],"sha256":"%x"}`, scopes, sha256.Sum256([]byte(adminToken))))
 		s.command("ACL SETUSER app on >secret ~* &* +@all")
 	}
@@ -185,7 +178,7 @@ func (r *outageRun) probe(o outage, cause func()) {
 				switch err := r.do(ctx, operation); {
 				case works && err != nil:
 					r.t.Errorf("%s: %s: %v", outageNames[o], operation, err)
-				case !works && err == nil && (!r.released || exceptions[exception{operation, o}] == ""):
+				case !works && err == nil:
 					r.t.Errorf("%s: %s succeeds, and the table says that it does not", outageNames[o], operation)
 				}
 			})

@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -66,16 +65,4 @@ func (h *home) expectRelocation(t *testing.T) {
 		}
 		return nil
 	})
-}
-
-// A node of the first release neither counts the quota nor hides the outbox, so a cluster that may still have one only forwards.
-func TestDeferralNeedsFinalize(t *testing.T) {
-	testenv.Integration(t)
-	t.Parallel()
-	home := startHome(t, latest)
-	s := connect(t, first.startOnData(t, harness.Binary(t), home.flag()).Nodes[0])
-	home.stop(s)
-	s.publishHome("relocated", "refused", http.StatusTooManyRequests, "needs feature level 3")
-	s.cli("cluster finalize")
-	home.deferMessage(s, "accepted")
 }

@@ -23,6 +23,8 @@ var (
 	releases = []release{first, {"0.2.0", feature.Level3}, {"0.3.0", feature.Level4}, {"0.4.0", feature.Level5},
 		{"0.5.0", feature.Level6}, {"0.6.0", feature.Level7}, {"0.7.0", feature.Level8}, {"0.8.0", feature.Level8},
 		{"0.9.0", feature.Level9}, {"0.10.0", feature.Level9}, latest}
+	// A cluster of stopAllReleases is stopped for its upgrade. Nodes of rollingReleases run beside this build.
+	stopAllReleases, rollingReleases = releases[:8], releases[8:]
 )
 
 // The files of a release.
@@ -34,6 +36,7 @@ const (
 	tailFile      = "tail.tar.gz"
 	loadedFile    = "backup-under-load.tar.gz"
 	cellsFile     = "cells.tar.gz"
+	killedFile    = "killed-cluster.tar.gz"
 	identityFile  = "backup-identity.txt"
 	datasetsFile  = "datasets.json"
 )
