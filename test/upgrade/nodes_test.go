@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/test/harness"
 )
@@ -64,7 +65,9 @@ func (r release) restoreCluster(t *testing.T, binary string) *harness.Cluster {
 	if err := extract(r.file(backupFile), backups); err != nil {
 		t.Fatal(err)
 	}
-	c := harness.New(t, options(3, binary))
+	opts := options(3, binary)
+	opts.SlowDisks = true
+	c := harness.New(t, opts)
 	restored := c.Nodes[0]
 	run(t, binary, nil, "backup", "restore", backups, "--data", restored.Data)
 	restored.StartWith()
@@ -96,6 +99,14 @@ func expectLevel(t *testing.T, c *harness.Cluster, want int) {
 		})
 		s.close()
 	}
+}
+
+// holdAtRaise keeps a node from syncing its log once that has the raise to feature.Oldest.
+func holdAtRaise(n *harness.Node) *harness.SyncHold {
+	return n.HoldSyncs(func() bool {
+		level, err := raft.PeekLevel(n.Data)
+		return err == nil && level >= feature.Oldest
+	})
 }
 
 // A logTail is what a node logs from some moment on.

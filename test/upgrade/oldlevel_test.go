@@ -93,18 +93,22 @@ func TestNoBootstrapWithOldPeers(t *testing.T) {
 	expectLevel(t, c, feature.Max)
 }
 
-// TestUpgradeRightAfterFinalize upgrades a node that has the raise to feature.Oldest in its log, and not yet in a
-// checkpoint.
+// TestUpgradeRightAfterFinalize kills and upgrades a node that has written the raise to feature.Oldest, but not that it
+// is committed. Its state after the start is therefore still below that level.
 //
 //tier:processes
 func TestUpgradeRightAfterFinalize(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
 	c := startUnfinalized(t)
-	w, n := startWriters(t, c), c.Nodes[2]
-	connect(t, n).cli("cluster finalize")
-	expectLevel(t, c, latest.level)
+	w := startWriters(t, c)
+	followers, leader := c.Followers()
+	n := followers[0]
+	hold := holdAtRaise(n)
+	connect(t, leader).cli("cluster finalize")
+	testenv.Eventually(t, "the node to write the raise", hold.Holding)
 	n.Kill()
+	hold.Release()
 
 	startAs(harness.Binary(t), n)
 	c.WaitInSync(c.Zones()...)

@@ -10,7 +10,6 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/internal/testing/testenv"
-	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -116,10 +115,7 @@ func TestCrashDuringRaise(t *testing.T) {
 			c, written := unpackKilledCluster(t)
 			holds := map[*harness.Node]*harness.SyncHold{}
 			for _, n := range c.Nodes {
-				holds[n] = n.HoldSyncs(func() bool {
-					level, err := raft.PeekLevel(n.Data)
-					return err == nil && level >= feature.Oldest
-				})
+				holds[n] = holdAtRaise(n)
 				n.Start()
 			}
 			logged := func(n *harness.Node, text string) bool { return logTail{node: n}.has(text) }
