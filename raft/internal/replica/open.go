@@ -213,8 +213,8 @@ func (r *Replica) recoveredClock() *clock.Clock {
 	return c
 }
 
-// StoredLevel returns the feature level of the applied state, or the one after the log's last command if that is
-// higher: the cluster has then been finalized, although this node has not learned yet that the entry is committed.
+// StoredLevel returns the feature level that the state has once the whole log is applied. The last entry does not tell:
+// it has the old level if the leader proposed it before it had applied the raise.
 func (r *Replica) StoredLevel() uint32 {
 	level := r.Engine.Level()
 	applied, _ := r.Engine.Applied()
@@ -222,7 +222,7 @@ func (r *Replica) StoredLevel() uint32 {
 	for index := r.Log.Last(); index > applied && r.Log.Store.GetLog(index, &l) == nil; index-- {
 		if l.Type == hraft.LogCommand {
 			info, _ := proto.InspectEntry(l.Data) // an unreadable entry is reported when it is applied
-			return max(level, info.LevelAfter)
+			level = max(level, info.LevelAfter)
 		}
 	}
 	return level
