@@ -9,7 +9,7 @@ import (
 
 // TestReplaceBesideRelease replaces a node of the latest release by one of this build, and the reverse, under load.
 //
-//tier:processes snapshot
+//tier:processes log
 func TestReplaceBesideRelease(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
