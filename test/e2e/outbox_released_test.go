@@ -57,7 +57,9 @@ run(outbox=lambda: psycopg.connect(os.environ["DATABASE_URL"]))`,
 func TestReleasedOutboxRows(t *testing.T) {
 	testenv.Integration(t)
 	t.Run("0.9.0", func(t *testing.T) { runOutboxRollout(t, "0.9.0", "OUTBOX_SCHEMA", "public.tercet_outbox") })
-	t.Run("0.10.0", func(t *testing.T) { runOutboxRollout(t, "0.10.0", "OUTBOX_MIGRATION", "tercet_queue.tercet_outbox") })
+	for _, version := range []string{"0.10.0", "0.11.0"} {
+		t.Run(version, func(t *testing.T) { runOutboxRollout(t, version, "OUTBOX_MIGRATION", "tercet_queue.tercet_outbox") })
+	}
 }
 
 // runOutboxRollout creates the table with one of the release's constants.
