@@ -3,8 +3,6 @@
 
 # The application's name. No other application of the cluster may have it.
 source: "tercet-example-express"
-# Refuse a change that would run messages again, or leave them without a handler.
-strict: true
 topics:
   - name: orders
     # A message can be delayed for up to a year. By default the limit is seven days.

@@ -1,5 +1,4 @@
 source: shop
-strict: true
 topics:
   - {name: orders, retentionDefaultSeconds: 604800}
   - {name: emails, retentionDefaultSeconds: 604800}

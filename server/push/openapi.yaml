@@ -363,7 +363,7 @@ components:
       required: [kind, severity, message, fix]
       properties:
         kind: {type: string, enum: [repeat, unhandled, keep_running, shared, secret, incomplete]}
-        severity: {type: string, enum: [info, warning, error], description: A strict manifest is refused for an error.}
+        severity: {type: string, enum: [info, warning, error], description: A manifest is refused for an error unless it turns strict off.}
         message: {type: string}
         fix: {type: string}
         topic: {type: string, description: A name or a pattern.}

@@ -11,28 +11,28 @@ import (
 )
 
 // sourceCollision finds a manifest that seems to have another application's source, as when two projects have the
-// same package name. It would delete or replace that application's subscriptions.
+// same package name, or a preview lacks its name. It would delete or replace that application's subscriptions.
 func (c *change) sourceCollision() []wire.Finding {
 	if c.before.Rehearsal != nil {
 		return nil // the copy of the application has its own host and secret
 	}
-	report := func(s *Subscription, evidence string) []wire.Finding {
-		message := fmt.Sprintf("the source %q may belong to another application, which would get no more messages: %s", c.Source, evidence)
-		return []wire.Finding{s.finding(wire.FindingShared, wire.SeverityError, message,
-			"if this is a different application, give its manifest a `source` of its own")}
-	}
 	current := where(c.before.subs, func(s *Subscription) bool { return c.owns(s) && !s.Retiring })
 	continued := func(old *Subscription) bool { return c.keepsTopic(old) || c.keepsEndpoint(old) }
 	if c.Prune && len(current) > 0 && len(c.listed) > 0 && !slices.ContainsFunc(current, continued) {
-		return report(c.listed[0], "the manifest has none of its topics")
+		message := fmt.Sprintf("the source %q may belong to another application, which would get no more messages: the manifest has none of its topics", c.Source)
+		return []wire.Finding{c.listed[0].finding(wire.FindingShared, wire.SeverityError, message,
+			"if this is a different application, give its manifest a `source` of its own")}
 	}
 	if c.isPreview() {
 		return nil
 	}
-	for _, s := range where(c.listed, func(s *Subscription) bool { return s.DeploymentID == "" && s.Secret != "" }) {
+	for _, s := range where(c.listed, func(s *Subscription) bool { return s.DeploymentID == "" }) {
 		for _, old := range current {
-			if c.replaces(s, old) && s.Secret != old.Secret && urlHost(s) != urlHost(old) {
-				return report(s, "the route changes both its host and its secret")
+			if c.replaces(s, old) && urlHost(s) != urlHost(old) {
+				message := fmt.Sprintf("group %s moves from %s to %s, as it would if this were a preview, or another application with the source %q",
+					label(old.ConsumerGroup), urlHost(old), urlHost(s), c.Source)
+				return []wire.Finding{s.finding(wire.FindingShared, wire.SeverityError, message,
+					"in a preview, set "+preview.Variable+"; give a different application a `source` of its own")}
 			}
 		}
 	}

@@ -117,8 +117,8 @@ func TestRenamedRouteKeepsItsGroup(t *testing.T) {
 	c.awaitGroup("orders", "api_Sorders_Djs", func(g wire.Group) bool { return g.Acknowledged == 1 })
 	const line = "keepGroups: {api/billing.js: api/orders.js}"
 	renamed := c.shop(app, "null", "billing")
-	c.apply(renamed, "--dry-run", true, "stdin:3: ", line)
-	c.apply(renamed+"  keepGroups: {api_Sorders_Djs: api_Sbilling_Djs}", "--dry-run", true, "stdin:8: ", "one of [api/billing.js]")
+	c.apply(renamed, "--dry-run", false, "stdin:3: ", line)
+	c.apply(renamed+"  keepGroups: {api_Sorders_Djs: api_Sbilling_Djs}", "--dry-run", false, "stdin:8: ", "one of [api/billing.js]")
 	c.apply(renamed+"  keepGroups: {api_Sbilling_Djs: ''}", "", false, "stdin:8: ")
 	c.apply(renamed+"  "+line, "--prune", true, "0 created, 1 changed, 0 deleted", "/api/billing")
 	c.apply("topics: []\nhandOver: true", "", false, "stdin:2: ", "source: NAME")
@@ -158,5 +158,5 @@ func TestDeletedUnpinnedSubscriptionOfAnApplicationKeepsItsBacklog(t *testing.T)
 	c.must("send", "orders", "m", "--deployment", "dpl_1")
 	c.must("subscription", "delete", push.SubscriptionID("orders", "audit", ""))
 	c.awaitGroup("orders", "audit", func(g wire.Group) bool { return g.Ready == 1 })
-	c.apply(c.shop(app, "dpl_1", "orders")+"  keepGroups: {api_Sorders_Djs: audit}", "--dry-run", true, "runs 1 stored message of dpl_1 again")
+	c.apply(c.shop(app, "dpl_1", "orders")+"  keepGroups: {api_Sorders_Djs: audit}", "--dry-run", false, "runs 1 stored message of dpl_1 again")
 }

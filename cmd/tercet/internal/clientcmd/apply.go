@@ -29,7 +29,7 @@ type manifest struct {
 	// Source names the manifest: --prune deletes subscriptions and schedules of this source that the manifest does not have.
 	Source        string                 `yaml:"source"`
 	HandOver      bool                   `yaml:"handOver"`
-	Strict        bool                   `yaml:"strict"`
+	Strict        *bool                  `yaml:"strict"`
 	Topics        []manifestTopic        `yaml:"topics"`
 	Groups        []manifestGroup        `yaml:"groups"`
 	Subscriptions []manifestSubscription `yaml:"subscriptions"`
@@ -273,7 +273,7 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 		}
 		lines[key] = item.line
 	}
-	want.source, want.subscriptions, want.strict = source, subs, m.Strict
+	want.source, want.subscriptions, want.strict = source, subs, m.Strict == nil || *m.Strict
 	want.schedules, err = readSchedules(file, source, &m, &nodes, warn)
 	invalid.Add(err)
 	return want, invalid.Err()
@@ -399,8 +399,8 @@ func (a *app) applyCommand() *cobra.Command {
 		Use:     "apply",
 		Short:   "Apply a YAML file of topics, groups, subscriptions and schedules",
 		GroupID: cli.GroupEveryday,
-		Long: `Says what will run again, what nobody will get, and which old deployment must keep running. With "strict: true"
-in the file, it changes nothing and exits 4 if it would itself repeat or strand messages.
+		Long: `Says what will run again, what nobody will get, and which old deployment must keep running. It changes
+nothing and exits 4 if it would itself repeat or strand messages, unless the file has "strict: false".
 
 It then creates and updates topics, groups, subscriptions and schedules to match a YAML file, which can also refer
 to a vercel.json. Applying the same file again changes nothing, and neither does a file with an invalid item.
@@ -454,7 +454,7 @@ docs/manifests.md describes the format.`,
 	cmd.Flags().BoolVar(&prune, "prune", false, "delete subscriptions and schedules with the same source that are not in the file")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "print the changes without making them")
 	cmd.Flags().BoolVar(&takeOver, "take-over", false, "replace subscriptions and schedules that belong to another source")
-	cmd.Flags().BoolVar(&force, "force", false, "apply a strict manifest even if messages run again or reach nobody")
+	cmd.Flags().BoolVar(&force, "force", false, "apply the manifest even if messages run again or reach nobody")
 	_ = cmd.MarkFlagRequired("file") // there is such a flag
 	return cmd
 }

@@ -11,9 +11,9 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/clitest"
 )
 
-// workerManifest returns a strict manifest with groups of the topic orders. Further keys may follow each name.
+// workerManifest returns a manifest with groups of the topic orders. Further keys may follow each name.
 func workerManifest(groups ...string) string {
-	manifest := "source: shop\nstrict: true\ngroups:\n"
+	manifest := "source: shop\ngroups:\n"
 	for _, g := range groups {
 		manifest += "- {topic: orders, name: " + g + "}\n"
 	}
@@ -41,7 +41,7 @@ func (s site) groupShows(group, want string) {
 
 func TestPollingGroupRenamed(t *testing.T) {
 	s := newWorkerSite(t)
-	s.refuses(workerManifest("new"), `stdin:4: topic "orders": group new runs 2 stored messages again, after group old`,
+	s.refuses(workerManifest("new"), `stdin:3: topic "orders": group new runs 2 stored messages again, after group old`,
 		`name: "old"`, "start: end", "start: beginning")
 	s.apply(workerManifest("new, start: null"), "", false, "REFUSED")
 	s.groupShows("new", "group_not_found")
@@ -62,9 +62,9 @@ func TestPollingGroupStart(t *testing.T) {
 	s.groupShows("rest", `"ready":0`)
 	s.passes(workerManifest("all, start: end, park: true, maxDeliveries: 3"), "`start` has no effect")
 	s.groupShows("all", `"ready":3`)
-	s.apply(workerManifest(`g, start: ""`), "", false, "stdin:4: start is empty")
+	s.apply(workerManifest(`g, start: ""`), "", false, "stdin:3: start is empty")
 	for _, bad := range []string{"latest", "0"} {
-		s.apply(workerManifest("g, start: "+bad), "", false, "stdin:4", "`start: beginning` or `start: end`")
+		s.apply(workerManifest("g, start: "+bad), "", false, "stdin:3", "`start: beginning` or `start: end`")
 	}
 
 	pushed := func(group, start string) string {

@@ -32,8 +32,9 @@ type planner struct {
 	earlyGroups []settingsChange
 	// dropsAfter has wire.PlanSubscription.DropsAfter for each subscription.
 	dropsAfter []int64
-	// stored has the source's subscriptions before the apply.
-	stored []wire.Subscription
+	// stored and storedSchedules have the source's subscriptions and schedules before the apply.
+	stored          []wire.Subscription
+	storedSchedules []wire.Schedule
 	// unplanned is set if the node gave no complete plan.
 	unplanned bool
 }
@@ -234,7 +235,9 @@ func (p *planner) planSchedules(ctx context.Context) ([]scheduleChange, error) {
 	}
 	unwanted := map[string]wire.Schedule{}
 	for _, s := range existing {
-		unwanted[s.Name] = s
+		if unwanted[s.Name] = s; s.Source == p.source {
+			p.storedSchedules = append(p.storedSchedules, s)
+		}
 	}
 	plan := slices.Clone(p.schedules)
 	for i := range plan {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -11,6 +12,7 @@ import (
 	"tercet.dev/tercet/internal/input/problems"
 	"tercet.dev/tercet/internal/input/userfile"
 	"tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/push"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -115,4 +117,36 @@ func (c *scheduleChange) text() string {
 		text += "    next " + strings.Join(c.Next, ", ") + "\n"
 	}
 	return text
+}
+
+// announceSchedules reports whether the manifest would delete or replace a schedule while it has none of its source's
+// topics. It then probably belongs to another application, as when two projects have folders of the same name.
+func (p *planner) announceSchedules(strict bool) (collides bool) {
+	var topics []string
+	for i := range p.settings {
+		topics = append(topics, p.settings[i].Topic)
+	}
+	for i := range p.subscriptions {
+		topics = append(topics, p.subscriptions[i].Topic)
+	}
+	for i := range p.schedules {
+		topics = append(topics, p.schedules[i].Topic)
+	}
+	keeps := func(old string) bool {
+		return slices.ContainsFunc(topics, func(topic string) bool { return push.Matches(topic, old) || push.Matches(old, topic) })
+	}
+	if len(topics) == 0 || slices.ContainsFunc(p.stored, func(s wire.Subscription) bool { return keeps(s.Topic) }) ||
+		slices.ContainsFunc(p.storedSchedules, func(s wire.Schedule) bool { return keeps(s.Topic) }) {
+		return false
+	}
+	for _, old := range p.storedSchedules {
+		if p.prune || slices.ContainsFunc(p.schedules, func(c scheduleChange) bool { return c.Schedule == old.Name }) {
+			showFinding(p.warn, wire.Finding{Severity: wire.SeverityError,
+				Message: fmt.Sprintf("the source %q may belong to another application, which would lose its schedule %s: the manifest has none of its topics",
+					p.source, old.Name),
+				Fix: "if this is a different application, give its manifest a `source` of its own"}, "", strict)
+			collides = true
+		}
+	}
+	return collides
 }

@@ -41,7 +41,7 @@ func (a *app) targetFindings(findings []wire.Finding) []wire.Finding {
 	return original
 }
 
-var errStrict = errors.New("nothing was changed: the manifest is strict, and messages would run again or reach nobody; " +
+var errStrict = errors.New("nothing was changed, because messages would run again or reach nobody; " +
 	"use the fix above, or pass --force to apply it anyway")
 
 // fetchPlan returns the node's plan, and warns if there is none.
@@ -57,7 +57,8 @@ func fetchPlan(ctx context.Context, cl *api.Client, r wire.PlanRequest, warn war
 
 // announce prints the manifest's consequences. With strict, it returns an error if the plan is known to repeat or strand messages.
 func (p *planner) announce(ctx context.Context, strict bool) error {
-	refused := p.announceGroups(ctx, strict) && strict
+	repeats, collides := p.announceGroups(ctx, strict), p.announceSchedules(strict)
+	refused := strict && (repeats || collides)
 	plan, ok := fetchPlan(ctx, p.cl, p.planRequest(), p.warn)
 	if !ok && p.prune {
 		p.warn("keep a retiring deployment running until its requests have ended and `tercet subscription drain DEPLOYMENT` succeeds")

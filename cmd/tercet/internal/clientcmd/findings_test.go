@@ -45,7 +45,7 @@ func (s site) entry(host, deployment string, routes ...string) string {
 }
 
 func (s site) manifest(host, deployment string, routes ...string) string {
-	return "source: shop\nstrict: true\nvercel:\n" + s.entry(host, deployment, routes...)
+	return "source: shop\nvercel:\n" + s.entry(host, deployment, routes...)
 }
 
 func ofBranch(manifest string) string {
@@ -92,7 +92,7 @@ func (s site) declared() (state string) {
 	return state
 }
 
-// refuses checks that a manifest exits 4 and changes nothing, and that it only warns unless it is strict.
+// refuses checks that a manifest exits 4 and changes nothing, and that it only warns with strict: false.
 func (s site) refuses(manifest string, wants ...string) {
 	s.t.Helper()
 	before := s.declared()
@@ -101,7 +101,7 @@ func (s site) refuses(manifest string, wants ...string) {
 		s.t.Fatalf("%s\nexit %d: %s%s\nbefore:\n%safter:\n%s", manifest, code, out, stderr, before, after)
 	}
 	s.apply(manifest, "--prune --dry-run", false, append(wants, "REFUSED", "--force")...)
-	s.apply(strings.Replace(manifest, "strict: true", "", 1), "--prune --dry-run", true, append(wants, "WARNING")...)
+	s.apply(manifest+"\nstrict: false", "--prune --dry-run", true, append(wants, "WARNING")...)
 }
 
 func TestPlanPassesOrdinaryChanges(t *testing.T) {
@@ -132,7 +132,7 @@ func TestPlanOfARenamedRoute(t *testing.T) {
 	s.passes(original)
 	s.order("")
 	s.order("")
-	s.refuses(renamed, "stdin:4: ", "runs 2 stored messages again", keep)
+	s.refuses(renamed, "stdin:3: ", "runs 2 stored messages again", keep)
 	s.apply(renamed+"  start: end", "--prune --dry-run", true)
 	s.apply(s.manifest("b", "null", "billing"), "--dry-run", false, "can run twice")
 	s.apply(renamed, "--force", true, "runs 2 stored messages again", "apply with --prune")
@@ -227,7 +227,7 @@ func TestPlanOfASchedule(t *testing.T) {
 
 func TestPlanOfMaxDeliveriesWithoutPark(t *testing.T) {
 	s := newSite(t)
-	manifest := "source: shop\nstrict: true\nsubscriptions:\n- topic: orders\n  consumerGroup: g\n  url: " + s.app + "/broken\n"
+	manifest := "source: shop\nsubscriptions:\n- topic: orders\n  consumerGroup: g\n  url: " + s.app + "/broken\n"
 	s.apply(manifest+"  maxDeliveries: 5", "", true, "dropped after 5 failed attempts", "park: true")
 	s.passes(manifest + "  maxDeliveries: 5\n  park: false")
 	s.order("")
@@ -318,16 +318,16 @@ func TestPlanWithAFailedRead(t *testing.T) {
 func TestPlanOfTwoApplicationsWithOneSource(t *testing.T) {
 	s, other := newSite(t), serveApp(t, http.NotFound)
 	manifest := func(topic, group, app, letter string) string {
-		return fmt.Sprintf("source: web\nstrict: true\nsubscriptions: [{topic: %q, consumerGroup: %s, url: %q, secret: whsec_%s}]",
+		return fmt.Sprintf("source: web\nsubscriptions: [{topic: %q, consumerGroup: %s, url: %q, secret: whsec_%s}]",
 			topic, group, app, strings.Repeat(letter, 32))
 	}
 	s.passes(manifest("orders", "g", s.app, "a"))
 	s.refuses(manifest("mail", "g", other, "a"), "none of its topics", "`source`")
-	s.refuses(manifest("orders", "g", other, "b"), "both its host and its secret", "`source`")
-	s.refuses(manifest("orders", "h", other, "b"), "both its host and its secret")
+	s.refuses(manifest("orders", "g", other, "a"), "group g moves from", "TERCET_PREVIEW", "`source`")
+	s.refuses(manifest("orders", "h", other, "b"), "group g moves from")
 	s.apply(manifest("mail", "g", s.app, "a"), "--dry-run", true)
 	s.apply(manifest("order*", "g", s.app, "a"), "--prune --dry-run", true)
-	s.passes(manifest("orders", "g", other, "a"))
+	s.apply(manifest("orders", "g", other, "a"), "--prune --force", true)
 	s.apply(manifest("orders", "g", other+"/moved", "b"), "--prune", true)
 
 	branch := newJob(t, s.url).with("TERCET_PREVIEW", "pr-1")
@@ -335,9 +335,25 @@ func TestPlanOfTwoApplicationsWithOneSource(t *testing.T) {
 	branch.run(0, "apply --prune -f "+clitest.File(t, manifest("orders", "g", other, "d")))
 }
 
+func TestPlanOfTwoWorkersWithOneSource(t *testing.T) {
+	s := newSite(t)
+	groups := func(topic string) string { return "source: worker\ngroups: [{topic: " + topic + ", name: g}]\n" }
+	schedule := func(name, topic string) string {
+		return "schedules: [{name: " + name + ", topic: " + topic + ", cron: '@yearly'}]"
+	}
+	s.passes(groups("orders") + schedule("daily", "orders"))
+	s.refuses(groups("mail"), "would lose its schedule daily", "`source`")
+	s.refuses(groups("mail")+schedule("weekly", "mail"), "would lose its schedule daily")
+	s.apply(groups("mail")+schedule("daily", "mail"), "", false, "would lose its schedule daily")
+	s.prints("schedule show daily", "orders")
+	s.apply(groups("mail")+schedule("weekly", "mail"), "--dry-run", true)
+	s.passes(groups("orders") + schedule("renamed", "orders"))
+	s.passes(groups("orders"), "1 deleted")
+}
+
 func TestPlanOfARenamedGroupWithoutPrune(t *testing.T) {
 	s := newSite(t)
-	const head = "source: shop\nstrict: true\nsubscriptions:\n"
+	const head = "source: shop\nsubscriptions:\n"
 	entry := func(group string) string {
 		return fmt.Sprintf("- {topic: orders, consumerGroup: %s, url: %q}\n", group, s.app)
 	}
@@ -454,7 +470,7 @@ func TestPlanOfStartAtTheEnd(t *testing.T) {
 	entry := func(triggers ...string) string {
 		return fmt.Sprintf("- file: %s\n  app: %s/a\n", clitest.File(t, `{"functions": {`+strings.Join(triggers, ",")+"}}"), s.app)
 	}
-	const head, fromEnd = "source: shop\nstrict: true\nvercel:\n", "  start: end\n"
+	const head, fromEnd = "source: shop\nvercel:\n", "  start: end\n"
 	billing, mail := fmt.Sprintf(trigger, "billing", "orders"), fmt.Sprintf(trigger, "mail", "mail")
 	s.must("send", "mail", "m", "--delay", "1h")
 	s.apply(head+entry(billing, mail)+fromEnd, "--prune --dry-run", true)
@@ -501,7 +517,7 @@ func TestDrainCountsWhatIsDueAtTheDeploymentsURL(t *testing.T) {
 func TestPlanOfAChangedOnlyTopic(t *testing.T) {
 	s, other := newSite(t), serveApp(t, http.NotFound)
 	manifest := func(topic, app, more string) string {
-		return fmt.Sprintf("source: web\nstrict: true\nsubscriptions: [{topic: %s, consumerGroup: g, url: %q, %s}]", topic, app, more)
+		return fmt.Sprintf("source: web\nsubscriptions: [{topic: %s, consumerGroup: g, url: %q, %s}]", topic, app, more)
 	}
 	secret := "secret: whsec_" + strings.Repeat("a", 32)
 	s.passes(manifest("orders", s.app, secret))

@@ -35,7 +35,7 @@ func TestHeadersAreSentAndNeverShown(t *testing.T) {
 		}
 	}
 	for headers, want := range map[string]string{
-		"{a: {env: UNSET}}":         "stdin:9: headers: a: the variable UNSET is not set",
+		"{a: {env: UNSET}}":         "stdin:8: headers: a: the variable UNSET is not set",
 		"{env: BYPASS}":             "name the header",
 		"{a: opensesame, A: b}":     "a is given twice",
 		"{'a: opensesame': b}":      "not valid in HTTP",

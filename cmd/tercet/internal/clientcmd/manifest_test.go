@@ -99,7 +99,7 @@ func TestManifestProblemsNameTheLineAndTheRightForm(t *testing.T) {
 		{dailySchedule + "  body:", false, "5", `!!str ""`},
 		{dailySchedule + "  messageKey: ${name}", false, "5", "!!str"},
 		{dailySchedule + "  messageKey: !!str ${name}", true, "", ""},
-		{dailySchedule + subscription + "  deploymentId: d", true, "2", "deploymentId: d"},
+		{dailySchedule + subscription + "  deploymentId: d", false, "2", "deploymentId: d"},
 		{dailySchedule + "  deploymentId: d\n" + subscription + "  deploymentId: d", true, "", ""},
 		{subscription + "  burst: 5", true, "5", "burst limits nothing"},
 		{rated + subscription + "  burst: 5", true, "", ""},

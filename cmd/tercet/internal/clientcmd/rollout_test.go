@@ -117,14 +117,14 @@ func TestApplyOrdersItsSteps(t *testing.T) {
 
 func TestRenamedRouteWarnsOrStartsAtTheEnd(t *testing.T) {
 	c := wholeNode(t)
-	manifest := "source: shop\nsubscriptions:\n- topic: t*\n  paused: true\n  url: " + serveApp(t, http.NotFound) + "\n  consumerGroup: "
+	manifest := "source: shop\nstrict: false\nsubscriptions:\n- topic: t*\n  paused: true\n  url: " + serveApp(t, http.NotFound) + "\n  consumerGroup: "
 	c.apply(manifest+"old", "", true)
 	c.must("send", "t", "m")
 	c.must("send", "t2", "m")
 	c.awaitGroup("t", "old", func(g wire.Group) bool { return g.Ready == 1 })
 	c.awaitGroup("t2", "old", func(g wire.Group) bool { return g.Ready == 1 })
-	c.apply(manifest+"new", "--dry-run", true, "stdin:3: ", "runs 2 stored messages again", "group old", "start: end")
-	c.apply(manifest+"new\n  start: latest", "", false, "stdin:7: ", "beginning or end")
+	c.apply(manifest+"new", "--dry-run", true, "stdin:4: ", "runs 2 stored messages again", "group old", "start: end")
+	c.apply(manifest+"new\n  start: latest", "", false, "stdin:8: ", "beginning or end")
 	manifest += "new\n  start: end\ngroups: [{topic: t, name: new, fair: true}]"
 	c.apply(manifest, "--prune", true, "1 deleted", "their subscription is deleted: 1 undelivered")
 	for _, topic := range []string{"t", "t2"} {
