@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"fmt"
 	"net/url"
 	"slices"
 	"strings"
@@ -106,8 +107,9 @@ func subcommand(cmd *cobra.Command, words []string) (_ *cobra.Command, length in
 	return cmd, length
 }
 
-// NoteCluster says which cluster a command works on, and warns if the application's TERCET_URL names other servers.
-func (c *Connection) NoteCluster(a *App) {
+// NoteCluster says which cluster a command works on, and fails if the application's TERCET_URL names other servers
+// and the command line does not choose. It compares addresses, since an application's token cannot read a cluster's ID.
+func (c *Connection) NoteCluster(a *App) error {
 	servers, source := publicURLs(c.servers), ""
 	if c.applied != "" {
 		source = " (context " + c.applied + ")"
@@ -117,7 +119,8 @@ func (c *Connection) NoteCluster(a *App) {
 	others := publicURLs(strings.Fields(strings.ReplaceAll(value, ",", " ")))
 	shared := slices.ContainsFunc(others, func(u string) bool { return slices.Contains(servers, u) })
 	if len(others) > 0 && !shared && c.context == "" && !c.onCommandLine("server") {
-		a.Note("warning: this command does not use TERCET_URL (%s); choose its cluster with --context or --server",
-			strings.Join(others, ","))
+		return WithExit(ExitPrecondition, fmt.Errorf("nothing was changed, because TERCET_URL (%s) may be another cluster; choose one with --context or --server",
+			strings.Join(others, ",")))
 	}
+	return nil
 }

@@ -418,7 +418,9 @@ docs/manifests.md describes the format.`,
 			if err != nil {
 				return cli.Usage(err)
 			}
-			c.NoteCluster(a.App)
+			if err := c.NoteCluster(a.App); err != nil {
+				return err
+			}
 			if err := checkPreview(ctx, cl, want.source); err != nil {
 				return err
 			}

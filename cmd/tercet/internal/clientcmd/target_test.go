@@ -42,8 +42,9 @@ func TestOutputNamesItsCluster(t *testing.T) {
 		{"TERCET_CONTEXT", "copy", "doctor", "create DEST --context copy`"},
 		{"", "", "schedule show none --context copy", "tercet schedule list --context copy shows"},
 		{"", "", "context use copy", ""},
-		{"TERCET_URL", "https://q1:7300", "apply -f " + manifest,
-			"cluster: " + url + " (context copy)\nwarning: this command does not use TERCET_URL (https://q1:7300)"},
+		{"TERCET_URL", "https://q1:7300", "apply -f " + manifest, "nothing was changed, because TERCET_URL (https://q1:7300)"},
+		{"TERCET_URL", "https://q1:7300", "apply --context copy -f " + manifest, "1 created"},
+		{"TERCET_URL", "https://q1:7300," + url + "/", "apply -f " + manifest, "cluster: " + url + " (context copy)\n"},
 	} {
 		var out clitest.Buffer
 		a := cli.New(nil, &out, &out, nil)
