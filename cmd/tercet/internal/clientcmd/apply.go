@@ -421,7 +421,7 @@ docs/manifests.md describes the format.`,
 			if err := c.NoteCluster(a.App); err != nil {
 				return err
 			}
-			if err := checkPreview(ctx, cl, want.source); err != nil {
+			if err := checkPreview(ctx, cl, &want); err != nil {
 				return err
 			}
 			p := planner{desired: want, cl: cl, prune: prune, takeOver: takeOver, warn: a.Note}

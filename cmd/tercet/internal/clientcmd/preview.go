@@ -61,9 +61,10 @@ func (m *manifest) moveToPreview(file string, getenv func(string) (string, bool)
 }
 
 // checkPreview refuses a preview that overlaps another application's subscriptions or schedules, as
-// far as the token shows them. The server checks each subscription against all others.
-func checkPreview(ctx context.Context, cl *api.Client, source string) error {
-	_, prefix := preview.Of(source)
+// far as the token shows them. The server checks each subscription against all others. One source of a preview may have
+// subscriptions, and the others are its workers.
+func checkPreview(ctx context.Context, cl *api.Client, want *desired) error {
+	_, prefix := preview.Of(want.source)
 	if prefix == "" {
 		return nil
 	}
@@ -76,12 +77,16 @@ func checkPreview(ctx context.Context, cl *api.Client, source string) error {
 		return err
 	}
 	var overlap error
-	own := preview.Use{Source: source, Topic: prefix + "*"}
+	own := preview.Use{Source: want.source, Topic: prefix + "*"}
 	for _, s := range subscriptions {
-		overlap = cmp.Or(overlap, own.CheckOverlap(preview.Use{Source: s.Source, Topic: s.Topic}))
+		if len(want.subscriptions) > 0 || !strings.HasPrefix(s.Source, prefix) {
+			overlap = cmp.Or(overlap, own.CheckOverlap(preview.Use{Source: s.Source, Topic: s.Topic}))
+		}
 	}
 	for _, s := range schedules {
-		overlap = cmp.Or(overlap, own.CheckOverlap(preview.Use{Source: s.Source, Topic: s.Topic}))
+		if !strings.HasPrefix(s.Source, prefix) {
+			overlap = cmp.Or(overlap, own.CheckOverlap(preview.Use{Source: s.Source, Topic: s.Topic}))
+		}
 	}
 	if overlap != nil {
 		return cli.WithExit(cli.ExitPrecondition, overlap)

@@ -225,6 +225,19 @@ func TestPreviewIsDeletedOnlyByItsProject(t *testing.T) {
 	}
 }
 
+func TestApplicationAndWorkerShareAPreview(t *testing.T) {
+	j := newJob(t, wholeNode(t).url).with("APP_URL", serveApp(t, http.NotFound))
+	web := "apply --prune -f " + clitest.File(t, "source: web\nsubscriptions: [{topic: finished, consumerGroup: notify, url: {env: APP_URL}}]")
+	worker := "apply --prune -f " + clitest.File(t,
+		"source: worker\ngroups: [{topic: uploads, name: extract}]\nschedules: [{name: sweep, topic: uploads, cron: '@yearly'}]")
+	for name, order := range map[string][]string{"pr-1": {web, worker, web}, "pr-2": {worker, web, worker}} {
+		for _, apply := range order {
+			j.with("TERCET_PREVIEW", name).run(0, apply, "0 deleted")
+		}
+		j.run(0, "preview delete "+name+" --confirm "+name, "deleted subscription", "deleted schedule")
+	}
+}
+
 func TestStoppedPreviewIsOnlyAWarning(t *testing.T) {
 	s := newSite(t)
 	j := newJob(t, s.url)
