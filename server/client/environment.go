@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/wire/preview"
 )
 
 // ConfigFromEnv returns the Config for the variables that the JavaScript and Python clients read:
@@ -19,6 +20,8 @@ import (
 //	TERCET_TOKEN    the token
 //	TERCET_CA       the PEM file of a private CA
 //	TERCET_PREVIEW  in a preview, its name
+//
+// It fails where the platform marks a preview, as with VERCEL_ENV, unless TERCET_PREVIEW is set or TERCET_OWN_CLUSTER is true.
 func ConfigFromEnv() (Config, error) {
 	cfg := Config{
 		Servers: api.ServersOf(os.Getenv("TERCET_URL"), os.Getenv("TERCET_NODES")),
@@ -27,11 +30,14 @@ func ConfigFromEnv() (Config, error) {
 	if len(cfg.Servers) == 0 {
 		return Config{}, errors.New("tercet: set TERCET_URL to the nodes' URLs, such as https://q1.example.com:7300,https://q2.example.com:7300")
 	}
-	preview, set := os.LookupEnv("TERCET_PREVIEW")
-	if set && preview == "" {
+	name, set := os.LookupEnv(preview.Variable)
+	if set && name == "" {
 		return Config{}, errors.New("tercet: TERCET_PREVIEW is empty: name the preview, or unset it in production")
 	}
-	cfg.Preview = preview
+	if err := preview.CheckUnnamed(os.LookupEnv); err != nil && !set {
+		return Config{}, fmt.Errorf("tercet: %w", err)
+	}
+	cfg.Preview = name
 	if file := os.Getenv("TERCET_CA"); file != "" {
 		pool, err := readCAs(file)
 		if err != nil {

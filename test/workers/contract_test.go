@@ -67,6 +67,7 @@ var scenarios = []scenario{
 	{"broken-node", brokenNode},
 	{"retried-send", retriedSend},
 	{"preview", previewTopics},
+	{"unnamed-preview", unnamedPreview},
 	{"rejected", rejected},
 }
 

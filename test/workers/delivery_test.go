@@ -138,8 +138,8 @@ func unparsableBody(r *rig) {
 func previewTopics(r *rig) {
 	const variable, prefix = "TERCET_PREVIEW=fix/é_1", "preview__fix_2F_C3_A9_5F1__"
 	r.publish(0)
-	r.startWorker(settings{}, variable)
-	r.must(r.startSender(variable, "CONTRACT_PREFIX="+prefix)(1))
+	r.startWorker(settings{}, variable, "VERCEL_ENV=preview")
+	r.must(r.startSender(variable, "VERCEL_ENV=preview", "CONTRACT_PREFIX="+prefix)(1))
 	c := r.next()
 	c.succeed()
 	if t, err := r.admin.Topic(r.Context(), r.topic); err != nil || t.Groups != 0 || t.Published != 1 || c.number() != 1 {
@@ -147,6 +147,19 @@ func previewTopics(r *rig) {
 	}
 	r.topic = prefix + r.topic
 	r.awaitState(c.id, "acknowledged")
+}
+
+// Where the platform marks a preview, a worker needs a name for it, or its own cluster.
+func unnamedPreview(r *rig) {
+	id := r.publish(0)
+	for _, sign := range []string{"VERCEL_ENV=preview", "CONTEXT=deploy-preview", "CONTEXT=branch-deploy", "IS_PULL_REQUEST=true"} {
+		worker := r.startWorker(settings{}, sign)
+		if code, err := worker.WaitExit(patience); code <= 0 || !strings.Contains(worker.Log(), "set TERCET_PREVIEW") {
+			r.Errorf("with %s: exit code %d, %v; want a failure that names TERCET_PREVIEW", sign, code, err)
+		}
+	}
+	r.startWorker(settings{}, "VERCEL_ENV=preview", "TERCET_OWN_CLUSTER=true")
+	r.expect(id, 1).succeed()
 }
 
 // A rejected token or name ends a worker, which says why.

@@ -303,6 +303,7 @@ function mayDifferElsewhere({ code, retryable }) {
 //   TERCET_NODES    set by `tercet dev`: the URLs of all its nodes, of which TERCET_URL names one
 //   TERCET_TOKEN    a token with the scope publish for a sender, and receive for a handler
 //   TERCET_PREVIEW  in a preview, its name, which gives it topics of its own
+//   TERCET_OWN_CLUSTER  true in a preview that needs no name, because production has another cluster
 let parsed;
 function defaultURL() {
     return process.env.NODE_ENV === "production" ? "" : "http://127.0.0.1:7301";
@@ -334,11 +335,29 @@ function isURL(url) {
 function token() {
     return process.env.TERCET_TOKEN?.trim() || "none";
 }
+/** The variables by which Vercel, Netlify and Render mark a preview. */
+const PLATFORM_SIGNS = { VERCEL_ENV: ["preview"], CONTEXT: ["deploy-preview", "branch-deploy"], IS_PULL_REQUEST: ["true"] };
+let unnamedIsSafe = false;
+/** Throws in a platform's preview. A pass is remembered, because each read of the environment would slow every send. */
+function checkUnnamed() {
+    if (unnamedIsSafe)
+        return;
+    for (const [name, values] of Object.entries(PLATFORM_SIGNS)) {
+        const value = process.env[name] ?? "";
+        if (values.includes(value) && process.env.TERCET_OWN_CLUSTER !== "true") {
+            const fix = "set TERCET_PREVIEW to a name for it, or TERCET_OWN_CLUSTER=true if production has another cluster";
+            throw new Error(`${name} is ${value}, and this preview would use production's topics: ${fix}`);
+        }
+    }
+    unnamedIsSafe = true;
+}
 /** Returns the start of a preview's topic names, as `tercet apply` derives it. */
 function previewPrefix() {
     const name = process.env.TERCET_PREVIEW;
-    if (name === undefined)
+    if (name === undefined) {
+        checkUnnamed();
         return "";
+    }
     if (!/^\S+$/.test(name)) {
         throw new Error("TERCET_PREVIEW is empty or has white space: name the preview, or unset it in production");
     }

@@ -7,7 +7,7 @@ import ssl
 import time
 from collections.abc import Callable, Mapping
 from contextlib import closing
-from functools import partial
+from functools import cache, partial
 from queue import Empty, SimpleQueue
 from typing import Any, TypeVar
 from urllib.parse import quote
@@ -319,10 +319,29 @@ def per_process(create: Callable[[], T]) -> Callable[[], T]:
 client = per_process(Client)
 
 
+@cache  # only a pass is cached
+def _check_unnamed() -> None:
+    """Refuse where Vercel, Netlify or Render marks a preview."""
+    signs = {
+        "VERCEL_ENV": ["preview"],
+        "CONTEXT": ["deploy-preview", "branch-deploy"],
+        "IS_PULL_REQUEST": ["true"],
+    }
+    for name, values in signs.items():
+        value = os.environ.get(name)
+        if value in values and os.environ.get("TERCET_OWN_CLUSTER") != "true":
+            raise ValueError(
+                f"{name} is {value}, and this preview would use production's topics: "
+                "set TERCET_PREVIEW to a name for it, "
+                "or TERCET_OWN_CLUSTER=true if production has another cluster"
+            )
+
+
 def full_name(topic: str) -> str:
     """Return a topic's name with the preview's prefix, as `tercet apply` derives it."""
     preview = os.environ.get("TERCET_PREVIEW")
     if preview is None:
+        _check_unnamed()
         return topic
     if not re.fullmatch(r"\S+", preview):
         raise ValueError("TERCET_PREVIEW is empty or has white space")

@@ -17,7 +17,7 @@ import (
 func previewPrefix(getenv func(string) (string, bool)) (string, error) {
 	name, set := getenv(preview.Variable)
 	if !set {
-		return "", nil
+		return "", preview.CheckUnnamed(getenv)
 	}
 	if userfile.Variable(name) != "" {
 		return "", fmt.Errorf("%s is %q, an unexpanded variable, which every branch would share", preview.Variable, name)

@@ -103,6 +103,11 @@ func TestPreviewTokenAndRefusals(t *testing.T) {
 	for name, want := range map[string]string{"": "name is empty", "a b": "white space", "${BRANCH}": "unexpanded"} {
 		root.with("TERCET_PREVIEW", name).run(cli.ExitUsage, apply, want)
 	}
+	onVercel := root.with("VERCEL_ENV", "preview")
+	onVercel.run(cli.ExitUsage, apply, "VERCEL_ENV is preview", "TERCET_PREVIEW")
+	onVercel.run(cli.ExitUsage, "send orders m", "VERCEL_ENV is preview")
+	onVercel.with("TERCET_OWN_CLUSTER", "true").run(0, apply, "5 unchanged")
+	root.with("VERCEL_ENV", "production").run(0, apply, "5 unchanged")
 	limited := root.with("TERCET_TOKEN", root.run(0, "token create ci --scope admin,publish,receive --preview fix/cart"))
 	for _, command := range []string{
 		apply, "send orders m", "receive orders --group g", "topic delete orders --confirm orders", "schedule delete daily",
