@@ -1,8 +1,8 @@
 import { z } from "zod";
 import { FinalError, topic } from "./lib/tercet/index.js";
 
-export const orders = topic("orders", z.object({ id: z.number(), email: z.email() }), { storeValidated: true });
-export const emails = topic("emails", z.object({ to: z.email(), subject: z.string() }), { storeValidated: true });
+export const orders = topic("orders", z.object({ id: z.number(), email: z.email() }));
+export const emails = topic("emails", z.object({ to: z.email(), subject: z.string() }));
 
 export const processOrder = orders.handler(
   "process-order",

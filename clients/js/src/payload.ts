@@ -32,29 +32,50 @@ export function fromJSON(body: Buffer, check?: (text: string) => void): unknown 
   }
 }
 
-/** Returns the body for a typed topic. The schema checks what the handler will get, which has been through JSON. */
-export function encode(schema: Schema | undefined, payload: unknown): string | Promise<string> {
-  const body = toJSON(payload);
-  function checked(arrives: unknown): string {
-    checkUnchanged(payload, arrives, false);
-    return body;
+/**
+ * Returns the body for a typed topic. The schema checks what the handler will get, which has been through JSON.
+ * `storeValidated` is the topic's option.
+ */
+export function encode(schema: Schema | undefined, payload: unknown, storeValidated: boolean | undefined): string | Promise<string> {
+  const given = toJSON(payload);
+  if (!schema) {
+    checkUnchanged(payload, undefined, false);
+    return given;
   }
-  return schema ? validate(schema, JSON.parse(body)).then(checked) : checked(undefined);
+  return validate(schema, JSON.parse(given)).then(async (result) => {
+    const body = storeValidated === false ? given : await bodyOfResult(schema, given, result, storeValidated === true);
+    checkUnchanged(payload, result, storeValidated !== false);
+    return body;
+  });
 }
 
-/** Returns the body that holds the schema's result. The handler validates that again, which must not change it. */
-export async function encodeValidated(schema: Schema, payload: unknown): Promise<string> {
-  const value = await validate(schema, JSON.parse(toJSON(payload)));
-  checkUnchanged(payload, value, true);
-  try {
+/**
+ * Returns the body that holds the schema's result. If the handler's validation would convert that again, it returns the
+ * given values without the fields that the schema drops, or else the given body.
+ */
+async function bodyOfResult(schema: Schema, given: string, result: unknown, required: boolean): Promise<string> {
+  async function checked(value: unknown): Promise<string> {
     const body = toJSON(value);
-    const arrives = await validate(schema, JSON.parse(body));
-    if (!isDeepStrictEqual(arrives, value)) throw new TypeError("a second validation changes it");
+    if (body === given && !required) return body;
+    if (!isDeepStrictEqual(await validate(schema, JSON.parse(body)), result)) throw new TypeError("a second validation changes it");
     return body;
+  }
+  try {
+    return await checked(result);
   } catch (cause) {
     const problem = "storeValidated needs a schema that accepts its own result as JSON, and leaves it as it is";
-    throw new TypeError(`${problem}: ${Object(cause).message}`, { cause });
+    if (required) throw new TypeError(`${problem}: ${Object(cause).message}`, { cause });
+    return checked(withoutDropped(JSON.parse(given), result)).catch(() => given);
   }
+}
+
+/** Returns a JSON value without the fields that the schema's result lacks. */
+function withoutDropped(given: unknown, result: unknown): unknown {
+  if (Array.isArray(given)) return Array.isArray(result) ? given.map((item, i) => withoutDropped(item, result[i])) : given;
+  if (typeof given !== "object" || given === null || Object.prototype.toString.call(result) !== "[object Object]") return given;
+  const kept = result as Record<string, unknown>;
+  const fields = Object.entries(given).filter(([key]) => Object.hasOwn(kept, key));
+  return Object.fromEntries(fields.map(([key, value]) => [key, withoutDropped(value, kept[key])]));
 }
 
 function checkUnchanged(payload: unknown, arrives: unknown, dropsFields: boolean): void {

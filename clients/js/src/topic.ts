@@ -8,7 +8,7 @@ import type { Context, Handler, HandlerOptions } from "./handler.js";
 import { insert } from "./outbox-insert.js";
 import type { Transaction } from "./outbox-drivers.js";
 import type { SendOptions } from "./outgoing.js";
-import { decode, encode, encodeValidated } from "./payload.js";
+import { decode, encode } from "./payload.js";
 import type { Schema } from "./payload.js";
 import type { Sent } from "./publish.js";
 
@@ -31,7 +31,10 @@ export type Topic<Input, Output = Input> = {
 };
 
 export type TopicOptions = {
-  /** Stores the schema's result, with its defaults and without the fields that it drops, instead of the given payload. */
+  /**
+   * By default a message has the schema's result, except where the schema converts values. With `true`, `send` refuses such
+   * a conversion. With `false`, the message has the payload as it was given.
+   */
   storeValidated?: boolean | undefined;
 };
 
@@ -59,8 +62,7 @@ export function defineTopic<Input, Output>(
     throw new TypeError(`the schema of topic ${name} does not implement Standard Schema`);
   }
   checkFields("topic", topicOptions, ["storeValidated"]);
-  const bodyOf = (payload: Input): string | Promise<string> =>
-    schema && topicOptions.storeValidated ? encodeValidated(schema, payload) : encode(schema, payload);
+  const bodyOf = (payload: Input): string | Promise<string> => encode(schema, payload, topicOptions.storeValidated);
   return {
     name,
     async send(payload, options = {}) {

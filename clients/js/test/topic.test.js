@@ -96,19 +96,36 @@ test("a handler that returns at its time limit has failed", async () => {
   await assert.rejects(runHandler(any.handler("g", (_, { signal }) => once(signal, "abort"), { timeoutSeconds: 0.01 }), 1), /time limit/);
 });
 
-test("storeValidated stores the schema's result, so each delivery gets the same payload", async () => {
+test("a message has the schema's result, so each delivery gets the same payload", async () => {
   let ids = 0;
   const schema = z.object({ id: z.number().default(() => ++ids), at: z.coerce.date() });
   const user = { at: new Date(0), passwordHash: "secret", updatedAt: new Date() };
   for (const define of [topic, push.topic]) {
-    const users = define("users", schema, { storeValidated: true });
+    const users = define("users", schema);
     await users.send(user);
     await users.sendBatch([{ payload: user }]);
     await users.sendInTransaction({}, user);
   }
-  await topic("users", schema).send({ at: 0, passwordHash: "secret" });
+  await topic("users", schema, { storeValidated: false }).send({ at: 0, passwordHash: "secret" });
   const validated = [1, 2, 3, 4, 5, 6].map((id) => ({ id, at: "1970-01-01T00:00:00.000Z" }));
   assert.deepEqual(sent.messages.map(({ payload }) => payload), [...validated, { at: 0, passwordHash: "secret" }]);
+});
+
+test("a schema converts a value once, and still drops fields", async () => {
+  const cents = z.number().transform((euros) => euros * 100);
+  const cart = z.object({ lines: z.array(z.object({ price: cents })), user: z.object({ id: z.coerce.bigint() }) });
+  const renamed = z.object({ euros: z.number().default(0) }).transform(({ euros }) => ({ cents: euros * 100 }));
+  const user = { id: "7", passwordHash: "secret", updatedAt: new Date() };
+  for (const [schema, given, stored, handled] of [
+    [cents, 2, 2, 200],
+    [cart, { lines: [{ price: 2, cost: 1 }], user }, { lines: [{ price: 2 }], user: { id: "7" } }, { lines: [{ price: 200 }], user: { id: 7n } }],
+    [renamed, { euros: 2 }, { euros: 2 }, { cents: 200 }],
+  ]) {
+    const orders = topic("orders", schema);
+    await orders.send(given);
+    assert.deepEqual(sent.messages.pop().payload, stored);
+    await runHandler(orders.handler("g", (payload) => assert.deepEqual(payload, handled)), given);
+  }
 });
 
 test("storeValidated refuses a value that the handler would not get", async () => {

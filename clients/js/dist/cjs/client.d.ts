@@ -252,7 +252,10 @@ type Topic<Input, Output = Input> = {
     handler(group: string, handle: (payload: Output, context: Context) => unknown, options?: HandlerOptions): Handler<Input>;
 };
 type TopicOptions = {
-    /** Stores the schema's result, with its defaults and without the fields that it drops, instead of the given payload. */
+    /**
+     * By default a message has the schema's result, except where the schema converts values. With `true`, `send` refuses such
+     * a conversion. With `false`, the message has the payload as it was given.
+     */
     storeValidated?: boolean | undefined;
 };
 /** Defines a topic. With a schema, each payload is validated when it is sent, and again before it is handled. */

@@ -115,30 +115,54 @@ function fromJSON(body, check) {
         throw Object.assign(new Error("the message cannot be read as JSON"), { cause: error });
     }
 }
-/** Returns the body for a typed topic. The schema checks what the handler will get, which has been through JSON. */
-function encode(schema, payload) {
-    const body = toJSON(payload);
-    function checked(arrives) {
-        checkUnchanged(payload, arrives, false);
-        return body;
+/**
+ * Returns the body for a typed topic. The schema checks what the handler will get, which has been through JSON.
+ * `storeValidated` is the topic's option.
+ */
+function encode(schema, payload, storeValidated) {
+    const given = toJSON(payload);
+    if (!schema) {
+        checkUnchanged(payload, undefined, false);
+        return given;
     }
-    return schema ? validate(schema, JSON.parse(body)).then(checked) : checked(undefined);
+    return validate(schema, JSON.parse(given)).then(async (result) => {
+        const body = storeValidated === false ? given : await bodyOfResult(schema, given, result, storeValidated === true);
+        checkUnchanged(payload, result, storeValidated !== false);
+        return body;
+    });
 }
-/** Returns the body that holds the schema's result. The handler validates that again, which must not change it. */
-async function encodeValidated(schema, payload) {
-    const value = await validate(schema, JSON.parse(toJSON(payload)));
-    checkUnchanged(payload, value, true);
-    try {
+/**
+ * Returns the body that holds the schema's result. If the handler's validation would convert that again, it returns the
+ * given values without the fields that the schema drops, or else the given body.
+ */
+async function bodyOfResult(schema, given, result, required) {
+    async function checked(value) {
         const body = toJSON(value);
-        const arrives = await validate(schema, JSON.parse(body));
-        if (!node_util.isDeepStrictEqual(arrives, value))
+        if (body === given && !required)
+            return body;
+        if (!node_util.isDeepStrictEqual(await validate(schema, JSON.parse(body)), result))
             throw new TypeError("a second validation changes it");
         return body;
     }
+    try {
+        return await checked(result);
+    }
     catch (cause) {
         const problem = "storeValidated needs a schema that accepts its own result as JSON, and leaves it as it is";
-        throw new TypeError(`${problem}: ${Object(cause).message}`, { cause });
+        if (required)
+            throw new TypeError(`${problem}: ${Object(cause).message}`, { cause });
+        return checked(withoutDropped(JSON.parse(given), result)).catch(() => given);
     }
+}
+/** Returns a JSON value without the fields that the schema's result lacks. */
+function withoutDropped(given, result) {
+    if (Array.isArray(given))
+        return Array.isArray(result) ? given.map((item, i) => withoutDropped(item, result[i])) : given;
+    if (typeof given !== "object" || given === null || Object.prototype.toString.call(result) !== "[object Object]")
+        return given;
+    const kept = result;
+    const fields = Object.entries(given).filter(([key]) => Object.hasOwn(kept, key));
+    return Object.fromEntries(fields.map(([key, value]) => [key, withoutDropped(value, kept[key])]));
 }
 function checkUnchanged(payload, arrives, dropsFields) {
     const change = findChange(payload, arrives, dropsFields);
@@ -2881,7 +2905,7 @@ function defineTopic(defaults, name, schema, topicOptions = {}) {
         throw new TypeError(`the schema of topic ${name} does not implement Standard Schema`);
     }
     checkFields("topic", topicOptions, ["storeValidated"]);
-    const bodyOf = (payload) => schema && topicOptions.storeValidated ? encodeValidated(schema, payload) : encode(schema, payload);
+    const bodyOf = (payload) => encode(schema, payload, topicOptions.storeValidated);
     return {
         name,
         async send(payload, options = {}) {
