@@ -46,10 +46,10 @@ func testDropInUsers(t *testing.T) {
 }
 
 func testDropInWarnsOfLoss(t *testing.T) {
-	startDropIn(t, "elsewhere", "-v elsewhere:/redis "+dropIn)
+	wantRefusal(t, "-v elsewhere:/redis "+dropIn, "the volume at /redis is not used")
+	wantRefusal(t, "-v beside:/data "+dropIn+" --dir /etc", "the volume at /data is not used")
+	startDropIn(t, "elsewhere", "-e TERCET_DATA=/data/tercet -v elsewhere:/redis "+dropIn)
 	wantText(t, logOf(t, "elsewhere"), "the volume at /redis is not used")
-	startDropIn(t, "beside", "-v beside:/data "+dropIn+" --dir /etc")
-	wantText(t, logOf(t, "beside"), "the volume at /data is not used")
 }
 
 func testDropInAfterValkey(t *testing.T) {

@@ -85,10 +85,34 @@ func TestWarningOfLoss(t *testing.T) {
 		if v.WarnOfLoss(); !strings.Contains(fmt.Sprint(v.Warnings), want) {
 			t.Errorf("%+v: %q, want %q", m, v.Warnings, want)
 		}
+		if err := v.Check(); (err != nil) != strings.HasSuffix(want, "is not used") {
+			t.Errorf("%+v: the first start gives %v", m, err)
+		}
 	}
 	v := &Volume{Data: dataIn("/dir"), mounts: Mounts{{point: "/dir"}, {point: "empty"}}}
 	if v.WarnOfLoss(); v.Warnings != nil {
 		t.Errorf("on a named volume: %q", v.Warnings)
+	}
+}
+
+func TestUnusedVolumeRefusesOnlyAnUnconfirmedFirstStart(t *testing.T) {
+	mounts, dir := Mounts{{point: "/"}, {point: "/data"}}, t.TempDir()
+	check := func(data string) error {
+		v, err := FindVolume(&Options{Dir: dir}, data, mounts)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return v.Check()
+	}
+	if err := check(""); !strings.Contains(fmt.Sprint(err), "TERCET_DATA="+dataIn(dir)) {
+		t.Errorf("the first start: %v", err)
+	}
+	if err := check(dataIn(dir)); err != nil {
+		t.Errorf("with TERCET_DATA: %v", err)
+	}
+	volumeWith(t, dir, "tercet/node.json")
+	if err := check(""); err != nil {
+		t.Errorf("with data: %v", err)
 	}
 }
 

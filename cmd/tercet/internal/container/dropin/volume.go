@@ -25,6 +25,8 @@ type Volume struct {
 	mounts Mounts
 	// files are further names of Valkey's files.
 	files []string
+	// named is set if TERCET_DATA names Data.
+	named bool
 }
 
 func dataIn(dir string) string { return filepath.Join(dir, "tercet") }
@@ -61,6 +63,7 @@ func findVolume(o *Options, defaultDir, data string, mounts Mounts) (*Volume, er
 			v.warn("%s overrides TERCET_DATA, so the node uses %s and not %s; no data was moved. "+
 				"Remove TERCET_DATA to keep using %[2]s, or remove dir to use %[3]s", o.DirAt, v.Data, data)
 		}
+		v.named = data == v.Data
 		return v, nil
 	}
 	others := mounts.other()
@@ -123,11 +126,15 @@ func (v *Volume) checkNew(files string) error {
 			return fmt.Errorf("%s holds Tercet's data, and this node would start empty in %s\nhint: add --dir %s", dataIn(dir), v.Data, dir)
 		}
 	}
-	if files == "" {
-		return nil
+	if files != "" {
+		return fmt.Errorf("%s holds files of Valkey or Redis (%s), which Tercet does not read; nothing was changed\n"+
+			"hint: %s\nhint: if you do not need those keys, a new volume is enough%s", v.Dir, files, copyHint, v.anonymousHint())
 	}
-	return fmt.Errorf("%s holds files of Valkey or Redis (%s), which Tercet does not read; nothing was changed\n"+
-		"hint: %s\nhint: if you do not need those keys, a new volume is enough%s", v.Dir, files, copyHint, v.anonymousHint())
+	if unused := v.unused(); unused != "" && !v.named {
+		return fmt.Errorf("the data in %s would be lost with this container, because the volume at %s is not used\n"+
+			"hint: mount it at %s, or start with --dir %[2]s\nhint: if that volume is for something else, set TERCET_DATA=%[1]s", v.Data, unused, v.Dir)
+	}
+	return nil
 }
 
 func (v *Volume) anonymousHint() string {
@@ -183,20 +190,24 @@ func later(a, b time.Time) time.Time {
 	return a
 }
 
-// WarnOfLoss adds a warning if the data will not outlast the container, although the user seems to expect it to.
-func (v *Volume) WarnOfLoss() {
-	holder := v.mounts.holding(v.Data)
-	if !holder.temporary() {
-		return
+// unused returns a volume that seems meant for the data, if the data will not outlast the container. Otherwise it returns "".
+func (v *Volume) unused() string {
+	if !v.mounts.holding(v.Data).temporary() {
+		return ""
 	}
 	unused := append(v.mounts.other(), v.mounts.meantForData()...)
 	if usual := v.mounts.holding(containernode.Volume); usual.point == containernode.Volume && !usual.temporary() {
 		unused = append(unused, containernode.Volume)
 	}
-	if len(unused) > 0 {
+	return cmp.Or(unused...)
+}
+
+// WarnOfLoss adds a warning if the data will not outlast the container, although the user seems to expect it to.
+func (v *Volume) WarnOfLoss() {
+	if unused := v.unused(); unused != "" {
 		v.warn("the data in %s is lost with this container, because the volume at %s is not used; "+
-			"stop the container, copy that directory to %s, and start with --dir %[2]s", v.Data, unused[0], dataIn(unused[0]))
-	} else if holder.point == "/" {
+			"stop the container, copy that directory to %s, and start with --dir %[2]s", v.Data, unused, dataIn(unused))
+	} else if v.mounts.holding(v.Data).point == "/" {
 		v.warn("the data in %s is lost with this container, because no volume is mounted there", v.Data)
 	}
 }
