@@ -50,7 +50,7 @@ func (n *Node) checkStoredLevel() error {
 		return &StartError{Kind: ErrForeign, Remedy: sameRelease,
 			Message: fmt.Sprintf("%s is at feature level %d, and this release supports up to %d", n.cfg.Dir, have, n.levelMax())}
 	}
-	if have := n.replica.StoredLevel(); have != 0 && have < n.levelMin() {
+	if have := n.replica.StoredLevel(n.levelMin()); have != 0 && have < n.levelMin() {
 		reason := fmt.Sprintf("node %s has data at feature level %d, which cannot be upgraded one node at a time: %s",
 			n.cfg.Name, have, UpgradeAtOnce)
 		n.mesh.RefuseEarlierReleases(reason)

@@ -213,13 +213,14 @@ func (r *Replica) recoveredClock() *clock.Clock {
 	return c
 }
 
-// StoredLevel returns the feature level that the state has once the whole log is applied. The last entry does not tell:
-// it has the old level if the leader proposed it before it had applied the raise.
-func (r *Replica) StoredLevel() uint32 {
+// StoredLevel returns the feature level that the state has once the whole log is applied, or the first that it
+// finds of at least enough. The last entry does not tell: it has the old level if the leader proposed it before it had
+// applied the raise.
+func (r *Replica) StoredLevel(enough uint32) uint32 {
 	level := r.Engine.Level()
 	applied, _ := r.Engine.Applied()
 	var l hraft.Log
-	for index := r.Log.Last(); index > applied && r.Log.Store.GetLog(index, &l) == nil; index-- {
+	for index := r.Log.Last(); level < enough && index > applied && r.Log.Store.GetLog(index, &l) == nil; index-- {
 		if l.Type == hraft.LogCommand {
 			info, _ := proto.InspectEntry(l.Data) // an unreadable entry is reported when it is applied
 			level = max(level, info.LevelAfter)
