@@ -69,7 +69,7 @@ linters:
           allow: [$gostd, golang.org/x/sys/unix, tercet.dev/tercet/internal/sys]
         # The engine and the Valkey port both read this table, so it knows neither.
         kv:
-          files: ["**/engine/kv/**"]
+          files: ["**/engine/kv/**", "!**/engine/kv/keyread/**"]
           allow: [$gostd, github.com/cespare/xxhash/v2, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/errs, tercet.dev/tercet/internal/input/glob,
             tercet.dev/tercet/engine/feature, tercet.dev/tercet/engine/kv, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/testing]
         script:
@@ -100,8 +100,9 @@ linters:
           files: ["**/raft/internal/replica/**"]
           deny:
             - {pkg: tercet.dev/tercet/raft$, desc: a Raft group does not know the process around it}
+        # The tests of upgrades decode the logs of releases.
         consensus:
-          files: ["!**/raft/**"]
+          files: ["!**/raft/**", "!**/test/upgrade/**"]
           deny:
             - {pkg: github.com/hashicorp/raft, desc: only the raft package may}
         input:

@@ -3,6 +3,7 @@ package upgrade
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"io"
 	"os"
 	"path/filepath"
@@ -143,7 +144,7 @@ func expectLogTail(t *testing.T, dest string) {
 			Type        hraft.LogType
 			Size        uint32
 		}
-		if err := binary.Read(&tail, binary.LittleEndian, &header); err == io.EOF {
+		if err := binary.Read(&tail, binary.LittleEndian, &header); errors.Is(err, io.EOF) {
 			break
 		} else if err != nil {
 			t.Fatal(err)

@@ -140,7 +140,7 @@ func (a *app) memberCommand(use, short, long, example string, joins bool, change
 
 func (a *app) clusterReplaceCommand() *cobra.Command {
 	var force bool
-	replace := func(cl *api.Client, ctx context.Context, id string) (wire.Cluster, error) { //nolint:revive // the form of a method of Client
+	replace := func(cl *api.Client, ctx context.Context, id string) (wire.Cluster, error) {
 		if !force {
 			if _, err := cli.AwaitDown(ctx, cl, id); errors.Is(err, cli.ErrRunning) {
 				return wire.Cluster{}, fmt.Errorf("%w\nhint: stop it first; --force removes it although it may be healthy", err)

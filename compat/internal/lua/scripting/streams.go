@@ -26,8 +26,6 @@ func init() {
 	}
 }
 
-func ofStreams(spec *command.Spec) bool { return spec.Group == "stream" || spec.Group == "tercet" }
-
 // streamCommand runs a stream command for a script. It never blocks.
 func (r *Runner) streamCommand(cmd streamcmd.Command, spec *command.Spec, args [][]byte) (kv.Value, error) {
 	r.w.B = r.w.B[:0]
