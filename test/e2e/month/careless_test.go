@@ -111,7 +111,7 @@ func (c *careless) deploy(r *release) {
 	prune := !c.chance(5)
 	c.Logf("%v: %s as %q on host %d: %v %v", c.now, r.name, r.pin.id, r.host, r.files, r.groups)
 	c.current, c.hosts[r.host] = r, r
-	c.writeManifest(r, "strict: true\n")
+	c.writeManifest(r, "")
 	command := fmt.Sprint("apply -f tercet.yaml --prune=", prune)
 	out, passed := c.applyManifest(command)
 	if !passed {

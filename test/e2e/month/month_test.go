@@ -163,7 +163,7 @@ func (m *month) build() *release {
 func (m *month) deploy(r *release, prune bool) {
 	m.Logf("%v: apply %s on host %d, prune %t: %v %v", m.now, r.name, r.host, prune, r.files, r.groups)
 	m.current, m.hosts[r.host] = r, r
-	m.writeManifest(r, "")
+	m.writeManifest(r, "strict: false\n") // the model also follows messages that a release strands
 	if out, ok := m.applyManifest(fmt.Sprint("apply -f tercet.yaml --prune=", prune)); !ok || repeatPattern.MatchString(out) {
 		m.Fatal(out)
 	}
