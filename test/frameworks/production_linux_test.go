@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -126,14 +125,9 @@ func (p *production) byRole() []*host {
 // sentinel, which is the worst case if it goes silent.
 func (p *production) prepare() (env []string) {
 	const firstScript = "\n(?s:.*?)```sh\n((?s:.*?))```"
-	script := inManual(p.t, "sentinel.md", "## Clients"+firstScript)[0][1] +
-		inManual(p.t, "job-frameworks.md", "## Prepare the cluster"+firstScript)[0][1]
+	script := inManual(p.t, "sentinel.md", "## Clients"+firstScript)[0][1]
 	for i, h := range p.byRole() {
 		script = strings.ReplaceAll(script, fmt.Sprintf("q%d.example.com", i+1), h.address)
 	}
-	lines := strings.Fields(p.run(script + "env | grep ^VALKEY_"))
-	if lines[0] != "OK" {
-		p.t.Fatalf("%s: %q", script, lines)
-	}
-	return slices.Delete(lines, 0, 1)
+	return strings.Fields(p.run(script + "env | grep ^VALKEY_"))
 }
