@@ -118,7 +118,9 @@ func TestPreviewTokenAndRefusals(t *testing.T) {
 
 	branch := limited.with("TERCET_PREVIEW", "fix/cart")
 	branch.run(cli.ExitUsage, "apply -f "+clitest.File(t, "topics: [{name: t}]"), "source: NAME")
-	audit := func(entries string) string { return "apply --prune --force -f " + clitest.File(t, "source: audit\n"+entries) }
+	audit := func(entries string) string {
+		return "apply --prune --force -f " + clitest.File(t, "source: audit\n"+entries)
+	}
 	subscribed := func(topic string) string {
 		return audit(fmt.Sprintf("subscriptions: [{topic: %q, consumerGroup: a, url: %q}]", topic, app))
 	}
