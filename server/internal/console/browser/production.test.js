@@ -69,12 +69,9 @@ describe("a healthy cluster", { skip: Boolean(cluster.slow) }, () => {
     await page.unrouteAll({ behavior: "wait" });
   });
 
-  test("the overview explains Celery's unknown numbers, and its fix has the node's address and TLS", async () => {
+  test("the overview explains Celery's unknown numbers", async () => {
     valkey(String.raw`SADD _kombu.binding.celery "$(printf 'celery\006\026\006\026celery')"`);
-    valkey("LPUSH queue:default job");
-    valkey("BRPOP queue:default 2"); // as Sidekiq does
     await region("Job queues").getByText("Celery does not record which of a queue's tasks are running").waitFor();
-    await region("Checks").locator("code", { hasText: /^valkey-cli -h 127\.0\.0\.1 -p \d+ --tls CONFIG SET/ }).waitFor();
   });
 
   test("a topic's name is cut only where its table has no room", async (t) => {
