@@ -5,7 +5,8 @@ TERCET_NODES    set by `tercet dev`: all its nodes, of which TERCET_URL names on
 TERCET_TOKEN    a token with the scopes publish and receive
 TERCET_CA       with a private CA, the file of its certificate
 TERCET_PREVIEW  in a preview, its name, which gives it topics of its own
-TERCET_OWN_CLUSTER  true in a preview that needs no name, because production has another cluster
+
+A preview that shares no cluster with production sets TERCET_OWN_CLUSTER=true.
 """
 
 from .client import TercetError
