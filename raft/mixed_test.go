@@ -2,6 +2,7 @@ package raft
 
 import (
 	"bufio"
+	"bytes"
 	"encoding/hex"
 	"fmt"
 	"os"
@@ -9,6 +10,7 @@ import (
 	"sync"
 	"testing"
 
+	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
@@ -32,6 +34,9 @@ func everyCommand(t *testing.T) (names []string, commands map[string][]byte) {
 			raw, err := hex.DecodeString(value)
 			if err != nil {
 				t.Fatal(err)
+			}
+			if proto.Kind(raw[0]) == proto.CmdSeal { // a seal stays, and would turn away the other samples for the same topic
+				raw = bytes.ReplaceAll(raw, []byte("orders"), []byte("sealed"))
 			}
 			names = append(names, name)
 			commands[name] = raw
@@ -59,8 +64,15 @@ func TestMixedReleases(t *testing.T) {
 		cfg.test.levelMax = &claim
 		cfg.VirtualClock = true // a command of its own
 	})
-	c.start(founders...)
-	c.inSync(3)
+	start := func(names ...string) {
+		t.Helper()
+		c.start(names...)
+		for _, name := range names { // a leader holds scripts back until it has a runner
+			c.node(name).OnScript(func(*engine.Speculation, []byte) []byte { return []byte("ran") })
+		}
+		c.inSync(3)
+	}
+	start(founders...)
 	codes := make(map[string]errs.Code)
 	mixtures := 0
 	everything := func() {
@@ -113,8 +125,7 @@ func TestMixedReleases(t *testing.T) {
 		mu.Lock()
 		claims[name] = level
 		mu.Unlock()
-		c.start(name)
-		c.inSync(3)
+		start(name)
 	}
 	everything()
 	for _, name := range []string{"n1", "n2"} {
