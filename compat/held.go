@@ -12,12 +12,12 @@ import (
 
 // This file connects package held to connections and to CONFIG SET.
 
-// heldKeys is Holder.Select for the current command. A client that has turned replies off means to discard what it pops.
+// heldKeys is Patterns.Select for the current command. A client that has turned replies off means to discard what it pops.
 func (c *conn) heldKeys(patterns *held.Patterns, row *kv.Command, args [][]byte) []byte {
 	if c.replies.Muted() {
 		return nil
 	}
-	return c.s.holder.Select(patterns, row, args)
+	return patterns.Select(row, args)
 }
 
 // hold turns the call of a pop into a held one. It returns nil after it has replied with an error.

@@ -316,6 +316,17 @@ func TestHeldPopReturnsAfterAnOutage(t *testing.T) {
 	}
 }
 
+// After a failover, a worker's first command at the new leader is its pop.
+func TestPopsWithAKeyPrefixAreHeldAtANewNode(t *testing.T) {
+	h := startHolding(t, nodetest.Start(t, 1)[0])
+	for _, pop := range []string{"BLPOP shop:queue:high shop:queue:low 405", "LPOP shop:queue:low"} {
+		h.want("RPUSH shop:queue:low job", ":1")
+		h.worker(pop).reset()
+		h.wantSettled("LRANGE shop:queue:low 0 -1", "*1|$3|job")
+		h.want("DEL shop:queue:low", ":1")
+	}
+}
+
 func TestWhichPopsAreNotHeld(t *testing.T) {
 	h := startHolding(t, nodetest.Start(t, 1)[0])
 	h.check([][2]string{{"RPUSH q a b c d", ":4"}, {"RPUSH lock a b", ":2"}, {"SET k text", "+OK"}, {"BLPOP k 0", "-WRONGTYPE…"}, {"BLPOP q-empty 0.001", "*-1"}})

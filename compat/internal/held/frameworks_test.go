@@ -21,6 +21,8 @@ var workerPops = map[string]string{
 	"brpop,mail,mail:3,mail:9,1":                        "111",
 	"brpop," + uuid + ",mail," + uuid + ":9,mail:9,1":   "0101",
 	"blpop,rq:queue:high,rq:queue:low,405":              "11",
+	"blpop,rq:queue:high,405":                           "1",
+	"brpop,mail,mail_3,mail_9,1":                        "111",
 	"lpop,rq:queue:high":                                "1",
 	"blpop,{shop}:queue:high,{shop}:queue:low,405":      "11",
 	"lpop,{shop}:queue:high":                            "1",
@@ -31,9 +33,11 @@ var workerPops = map[string]string{
 	"bzpopmin,huey.redis.app,1":                         "1",
 	"zpopmin,huey.redis.app,1":                          "1",
 
-	"blpop,app:queue:high,app:queue:low,405":                       "",
+	"blpop,app:queue:lock,0":                                       "",
 	"blpop,{shop}:queue:a,other:queue:a,405":                       "",
-	"lpop,app:queue:high":                                          "",
+	"lpop,app:queue:high,10":                                       "",
+	"lpop,SEMAPHORE:printer:AVAILABLE":                             "",
+	"brpop,lock,lock-1,1":                                          "",
 	"blpop,resque:queue:lock,1":                                    "",
 	"blpop,queue:lock,2":                                           "",
 	"brpop,queue:lock,0":                                           "",
@@ -47,15 +51,12 @@ var workerPops = map[string]string{
 	"blmove,rq:queue:a,rq:queue:a:intermediate,left,right,1":       "",
 }
 
-// selected returns the digits for a command, at a node that has seen the heartbeats of two workers.
+// selected returns the digits for a command.
 func selected(patterns string, command []byte) (digits string) {
-	h, p := NewHolder(nil, "", nil), &Patterns{globs: strings.Fields(patterns)}
-	for _, heartbeat := range []string{"{shop}:worker:1 last_heartbeat", "resque:shop:workers:heartbeat host:1:high"} {
-		h.Select(p, kv.Lookup([]byte("hset")), bytes.Fields([]byte("hset "+heartbeat+" now")))
-	}
+	p := &Patterns{globs: strings.Fields(patterns)}
 	args := bytes.Split(command, []byte(","))
 	if row := kv.Lookup(args[0]); row != nil && row.Accepts(len(args)) {
-		for _, held := range h.Select(p, row, args) {
+		for _, held := range p.Select(row, args) {
 			digits += string('0' + rune(held))
 		}
 	}

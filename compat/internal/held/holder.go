@@ -55,10 +55,9 @@ type Holder struct {
 	// Tests change them before Start.
 	ConfirmAfter, SilenceMax, OutageMin, HostSilenceMax time.Duration
 
-	frameworks frameworks
-	backend    Backend
-	log        hclog.Logger
-	retryLog   rate.Sometimes
+	backend  Backend
+	log      hclog.Logger
+	retryLog rate.Sometimes
 	// name is node followed by nonceBytes that tell this process from the node's earlier ones.
 	node string
 	name []byte
@@ -108,7 +107,6 @@ func NewHolder(backend Backend, node string, log hclog.Logger) *Holder {
 		probeDue: make(chan struct{}, 1), verifyDue: make(chan struct{}, 1),
 	}
 	h.Setting.current.Store(&Patterns{Replaced: make(chan struct{})})
-	h.frameworks.prefixes = map[string]owner{}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	return h
 }

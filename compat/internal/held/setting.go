@@ -49,25 +49,19 @@ func (p *Patterns) covers(key []byte, queue bool) bool {
 }
 
 // Select returns a byte for each key of a pop, as kv.HoldPop takes them. It returns nil if no key is covered, and for
-// other commands. It must see every command, since it learns from the workers' heartbeats. row may be nil.
-func (h *Holder) Select(p *Patterns, row *kv.Command, args [][]byte) (keys []byte) {
-	if row == nil {
-		return nil
-	}
-	if row.Name == "hset" && len(args) == 4 {
-		h.frameworks.noteHeartbeat(args[1], args[2])
-	}
-	if !row.Pops() {
+// other commands. row may be nil.
+func (p *Patterns) Select(row *kv.Command, args [][]byte) (keys []byte) {
+	if row == nil || !row.Pops() {
 		return nil
 	}
 	celery := row.Name == "brpop" && isCelery(args[1:len(args)-1])
-	fetches := celery || h.frameworks.fetches(row.Name, args)
-	if !fetches && len(p.globs) == 0 {
+	worker := celery || fetches(row.Name, args)
+	if !worker && len(p.globs) == 0 {
 		return nil
 	}
 	row.EachKey(args, func(i int, _ string) {
 		var held byte
-		if p.covers(args[i], fetches && !(celery && takesReplies(args[i]))) {
+		if p.covers(args[i], worker && !(celery && takesReplies(args[i]))) {
 			held = 1
 		}
 		keys = append(keys, held)
