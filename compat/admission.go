@@ -19,6 +19,8 @@ type admission struct {
 	// is known to cover them and the login.
 	arrived     time.Time
 	unconfirmed bool
+	// outdated is set as well if the lease does not even cover stale reads.
+	outdated bool
 	// refusal is the reply to the rest of them once one has waited in vain.
 	refusal string
 	// login is set if the lease did not cover the client's login. It is read by other goroutines.
@@ -37,6 +39,12 @@ type unconfirmedLogin struct {
 // arrive must be called after input has been read, and before it is checked.
 func (a *admission) arrive(now time.Time) {
 	a.arrived, a.unconfirmed, a.refusal = now, !a.c.s.usersLease.Use(now) || a.login.Load() != nil, ""
+	a.outdated = a.unconfirmed && !a.c.s.usersLease.CoversPayloads(now)
+}
+
+// allowsStaleReads reports whether the client may read this node's replica. One that needs no credential always may.
+func (a *admission) allowsStaleReads() bool {
+	return !a.outdated || a.c.user.Name == acl.DefaultName && a.c.user.NoPassword
 }
 
 // loggedIn records a login, which valid repeats for another version of the user. A connection outlives
@@ -95,7 +103,7 @@ func (a *admission) await() (refusal string) {
 	defer cancel()
 	err := c.s.usersLease.Await(ctx, a.arrived)
 	if err == nil {
-		a.unconfirmed = false
+		a.unconfirmed, a.outdated = false, false
 		a.login.Store(nil)
 		return ""
 	}

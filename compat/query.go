@@ -17,9 +17,9 @@ import (
 
 // readsStale reports whether the client's reads are served from this follower's local, possibly stale state. That needs READONLY. Outside
 // cluster mode it also needs CLIENT CAPA stale, because every node appears to be the primary there and many clients send READONLY on every
-// connection.
+// connection. While the node's users may be out of date, reads go through the leader.
 func (c *conn) readsStale() bool {
-	if !c.readOnly || !c.s.opts.Cluster && !c.capaStale {
+	if !c.readOnly || !c.s.opts.Cluster && !c.capaStale || !c.admission.allowsStaleReads() {
 		return false
 	}
 	_, leads := c.s.backend.Leading()

@@ -90,6 +90,15 @@ func (c *Call) Allows(access Access, pattern string) error {
 	return nil
 }
 
+// AdmitPayloads returns an error unless the client may read stored values from this node's replica. A route that needs the scope
+// receive has passed it.
+func (c *Call) AdmitPayloads() error {
+	if e := c.x.AdmitPayloads(); e != nil {
+		return e
+	}
+	return nil
+}
+
 // Message returns the message, without a body, that a send with these headers would publish. It returns the send's error, and also rejects
 // a header that a send would drop. The names must be in canonical form.
 func (c *Call) Message(h http.Header) (proto.NewMessage, error) {

@@ -1,8 +1,8 @@
 // Package access holds the tokens and ACL users by which a node admits requests, and bounds their age.
 //
 // A node that is partitioned, paused or behind with the log does not see a revocation. It serves what
-// it can alone under the last rules that it knew. A request reaches the leader only after a
-// linearizable read of the rules that began at most MaxAge before the request arrived.
+// it can alone under the last rules that it knew, but payloads only for some seconds.
+// A request reaches the leader only after a linearizable read of the rules that began at most MaxAge before the request arrived.
 package access
 
 import (
@@ -16,6 +16,9 @@ import (
 
 // MaxAge is how long after a revocation a node may still admit a request by the earlier rules.
 const MaxAge = time.Second
+
+// payloadAge is how long after its lease has ended a node still serves payloads by itself to a stored credential. It outlasts an election.
+const payloadAge = 4 * time.Second
 
 // loadTimeout is how long a load may take before it is started again.
 const loadTimeout = 5 * time.Second
@@ -40,7 +43,7 @@ type renewal struct {
 // NewLease returns an expired lease. load must put in force every change that was committed before
 // its call, and return before its context ends once the node has stopped.
 func NewLease(load func(context.Context) error) *Lease {
-	return &Lease{load: load, epoch: time.Now()}
+	return &Lease{load: load, epoch: time.Now().Add(-payloadAge)}
 }
 
 // Covers reports whether the rules that are in force from now on may judge a request that arrived
@@ -48,6 +51,9 @@ func NewLease(load func(context.Context) error) *Lease {
 func (l *Lease) Covers(arrived time.Time) bool {
 	return l == nil || int64(arrived.Sub(l.epoch)) < l.until.Load()
 }
+
+// CoversPayloads is Covers for a request that reads payloads from the node's own replica.
+func (l *Lease) CoversPayloads(arrived time.Time) bool { return l.Covers(arrived.Add(-payloadAge)) }
 
 // Use is Covers, and renews a lease that is half over, so that a busy node's requests do not wait.
 func (l *Lease) Use(arrived time.Time) bool {

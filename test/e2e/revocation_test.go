@@ -29,8 +29,12 @@ type splitCluster struct {
 
 func startSplitCluster(t *testing.T, args ...string) splitCluster {
 	t.Parallel()
+	return splitClusterOf(t, harness.Options{Args: args})
+}
+
+func splitClusterOf(t *testing.T, o harness.Options) splitCluster {
 	w := harness.NewNetwork(t)
-	c := w.NewCluster("s", harness.Options{Args: args})
+	c := w.NewCluster("s", o)
 	for _, n := range c.Nodes {
 		w.Start(n)
 	}
@@ -95,7 +99,7 @@ func TestRevokedTokenAtAPartitionedNode(t *testing.T) {
 	}
 	create := func(name, by string) string {
 		var created wire.CreatedToken
-		a := do(s.follower, by, "POST", "/v1/tokens", `{"name":"`+name+`","scopes":["admin","publish","receive"]}`)
+		a := do(s.follower, by, "POST", "/v1/tokens?allowOpenValkey=true", `{"name":"`+name+`","scopes":["admin","publish","receive"]}`)
 		if err := json.Unmarshal(a.Body, &created); err != nil {
 			t.Fatal(err)
 		}
@@ -139,6 +143,81 @@ func TestRevokedTokenAtAPartitionedNode(t *testing.T) {
 	}
 }
 
+//tier:processes
+func TestPartitionedNodeStopsServingPayloads(t *testing.T) {
+	testenv.Integration(t)
+	const configured, stored = "configured-token-0123456789", "stored-token-0123456789"
+	config := fmt.Sprintf("auth: {tokens: [{name: c, sha256: %x, scopes: [admin, publish, receive]}]}", sha256.Sum256([]byte(configured)))
+	t.Parallel()
+	s := splitClusterOf(t, harness.Options{Token: configured, Args: []string{"--config", fileWith(t, config)}})
+	do := func(n *harness.Node, token, request, body string) harness.Answer {
+		api := harness.NewClient(n.URL())
+		defer api.Close()
+		method, path, _ := strings.Cut(request, " ")
+		return api.Do(t.Context(), method, path, map[string]string{"Authorization": "Bearer " + token, "Content-Type": wire.MediaJSON}, strings.NewReader(body))
+	}
+	change := func(request, body string) []byte {
+		t.Helper()
+		a := do(s.leader, configured, request, body)
+		if a.Status/100 != 2 {
+			t.Fatalf("%s: %s", request, a)
+		}
+		return a.Body
+	}
+	change("POST /v1/tokens", fmt.Sprintf(`{"name":"s","scopes":["admin","receive"],"sha256":"%x"}`, sha256.Sum256([]byte(stored))))
+	change("PUT /v1/acl/users/app", `{"rules":["on",">old","~*","+@all"]}`)
+	var sent struct{ MessageID string }
+	if err := json.Unmarshal(change("POST /api/v3/topic/t", `"private"`), &sent); err != nil {
+		t.Fatal(err)
+	}
+	reader := func(lines ...string) *resptest.Conn {
+		c := resptest.Dial(t, s.follower.Valkey)
+		for _, line := range append(lines, "READONLY", "CLIENT CAPA stale") {
+			if r, err := c.Do(strings.Fields(line)...); err != nil || r.Text != "OK" {
+				t.Fatalf("%s: %q, %v", line, r.Text, err)
+			}
+		}
+		return c
+	}
+	user, anonymous := reader("AUTH app old", "SET k private"), reader()
+	reads := []string{"GET /v1/topics/t/messages?stale=true", "GET /v1/topics/t/messages/" + sent.MessageID + "?stale=true",
+		"GET /v1/console/topics/t/messages/" + sent.MessageID + "/body", "GET /v1/console/valkey/value?key=k"}
+	await := func(token string, status int) {
+		t.Helper()
+		for _, request := range reads {
+			harness.Until(t, 20*time.Second, request, func() error {
+				if a := do(s.follower, token, request, ""); a.Status != status {
+					return fmt.Errorf("%s, want %d", a, status)
+				}
+				return nil
+			})
+		}
+	}
+	readsKey := func(c *resptest.Conn) bool {
+		r, err := c.Do("GET", "k")
+		return err == nil && r.Text == "private"
+	}
+	await(stored, http.StatusOK)
+	testenv.Eventually(t, "the key", func() bool { return readsKey(user) })
+
+	s.revoke(func() { change("DELETE /v1/tokens/s?open=true", "") })
+	await(stored, http.StatusServiceUnavailable)
+	testenv.Eventually(t, "the refusal of the stored user", func() bool { return !readsKey(user) })
+	await(configured, http.StatusOK)
+	if !readsKey(anonymous) {
+		t.Error("a client without credentials lost its stale reads")
+	}
+	if a := do(s.follower, stored, "GET /v1/topics/t?stale=true", ""); a.Status != http.StatusOK {
+		t.Errorf("the counters: %s", a)
+	}
+
+	s.Partition(nil)
+	await(stored, http.StatusUnauthorized)
+	if !readsKey(reader("AUTH app old")) {
+		t.Error("a valid user reads nothing after the partition")
+	}
+}
+
 // A node that is down misses a revocation. The others are then killed, and each node starts alone.
 //
 //tier:processes
@@ -162,7 +241,7 @@ func TestCredentialsAfterARestartWithoutAQuorum(t *testing.T) {
 		return a
 	}
 	create := func(token string) {
-		do(c.Nodes[0], admin, "POST /v1/tokens", fmt.Sprintf(`{"name":"%.3s","scopes":["admin"],"sha256":"%x"}`, token, sha256.Sum256([]byte(token))), 201)
+		do(c.Nodes[0], admin, "POST /v1/tokens?allowOpenValkey=true", fmt.Sprintf(`{"name":"%.3s","scopes":["admin"],"sha256":"%x"}`, token, sha256.Sum256([]byte(token))), 201)
 	}
 	eachAlone := func(check func(*harness.Node)) {
 		for _, n := range c.Up() {
@@ -332,7 +411,7 @@ func TestPartitionedNodeServesItsUpstreamAndChannels(t *testing.T) {
 				listener = client(s.follower, login, "SUBSCRIBE news")
 			}
 
-			client(s.follower, login, "PUBLISH news alone", "CLIENT LIST", "READONLY", "CLIENT CAPA stale", "XLEN jobs:1")
+			client(s.follower, login, "PUBLISH news alone", "CLIENT LIST")
 			if args != nil {
 				client(s.follower, login, "HSET h f v", "MULTI", "HSET h f v", "EXEC")
 			}

@@ -29,7 +29,19 @@ type availability struct {
 // upstreamRow is the only row for nodes with --upstream.
 const upstreamRow = "Valkey: the upstream"
 
+// A row whose name has one of these endings applies only to such clients.
+const (
+	anonymously = ", without credentials"
+	asStored    = ", with stored credentials"
+)
+
 const staleReads = "READONLY; CLIENT CAPA stale; "
+
+var (
+	payloadReads = []string{"GET /v1/topics/t/groups/g/parked?stale=true", "GET /v1/topics/t/messages?stale=true",
+		"GET /v1/topics/t/messages/$id?stale=true", "GET /v1/console/topics/t/messages/$id/body"}
+	staleKeyReads = []string{staleReads + "GET k", staleReads + "XRANGE s - +", staleReads + "HGETALL h", staleReads + "KEYS *", staleReads + "SCAN 0"}
+)
 
 // The topics t, small and purged are in the cell that gets the HTTP requests. The topic spread is in all cells.
 var availabilities = []availability{
@@ -39,11 +51,12 @@ var availabilities = []availability{
 	{"status of regions", "yyyny", []string{"GET /v1/regions"}},
 	{"reads with `?stale=true`", "yyyyy", []string{
 		"GET /v1/topics?stale=true", "GET /v1/topics/t?stale=true", "GET /v1/topics/t/groups?stale=true",
-		"GET /v1/topics/t/groups/g?stale=true", "GET /v1/topics/t/groups/g/parked?stale=true",
-		"GET /v1/topics/t/messages?stale=true", "GET /v1/topics/t/messages/$id?stale=true", "GET /v1/topics/spread?stale=true"}},
+		"GET /v1/topics/t/groups/g?stale=true", "GET /v1/topics/spread?stale=true"}},
 	{"the console's pages", "yyyyy", []string{
 		"GET /", "GET /v1/console/status", "GET /v1/console/cluster", "GET /v1/console/overview", "GET /v1/console/topics",
-		"GET /v1/console/groups", "GET /v1/console/topics/t", "GET /v1/console/topics/t/messages/$id/body"}},
+		"GET /v1/console/groups", "GET /v1/console/topics/t"}},
+	{"messages in those two" + anonymously, "yyyyy", payloadReads},
+	{"messages in those two" + asStored, "ynnyy", payloadReads},
 	{"other reads of topics and groups", "ynnyy", []string{
 		"GET /v1/topics", "GET /v1/topics/t", "GET /v1/topics/t/groups/g?rates=false", "GET /v1/topics/t/messages", "GET /metrics/topics?match=t"}},
 	{"publish, receive, acknowledge", "ynnyy", []string{"consume t", "consume spread", "consume small"}},
@@ -58,9 +71,10 @@ var availabilities = []availability{
 	{"backup of the node's cluster", "ynnyy", []string{"POST /v1/backup"}},
 	{"Valkey: login, `INFO`, `CLIENT`, `ACL LIST`", "yyy-y", []string{
 		"PING", "HELLO 3", "INFO", "ROLE", "CONFIG GET maxmemory", "CLIENT LIST", "CLIENT KILL ID 999999", "ACL LIST", "MULTI; PING; EXEC"}},
-	{"Valkey: Pub/Sub, stale reads, `SCRIPT LOAD`", "yyyny", []string{
-		"subscriber", "SUBSCRIBE other", "PUBSUB CHANNELS", "SCRIPT LOAD return(1)", "EVAL return(1) 0",
-		staleReads + "GET k", staleReads + "XRANGE s - +", staleReads + "HGETALL h", staleReads + "KEYS *", staleReads + "SCAN 0"}},
+	{"Valkey: Pub/Sub, `SCRIPT LOAD`", "yyyny", []string{
+		"subscriber", "SUBSCRIBE other", "PUBSUB CHANNELS", "SCRIPT LOAD return(1)", "EVAL return(1) 0"}},
+	{"Valkey: stale reads" + anonymously, "yyyny", staleKeyReads},
+	{"Valkey: stale reads" + asStored, "ynnny", staleKeyReads},
 	{upstreamRow, "yyy-y", []string{"HSET h f v", "MULTI; INCR n; EXEC", "subscriber"}},
 	{"Valkey: other reads and writes", "ynnny", []string{
 		"GET k", "SET k v", "XADD s * f v", "MULTI; GET k; EXEC", "EVAL return(redis.call('GET','k')) 0"}},

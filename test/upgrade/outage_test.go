@@ -58,9 +58,9 @@ func TestOutages(t *testing.T) {
 	}
 }
 
-// leasesEnd is how long an outage lasts before it is probed: longer than the leases of credentials and of
+// leasesEnd is how long an outage lasts before it is probed: longer than the leases of credentials, also for payloads, and of
 // dropAcknowledged, and than it takes to notice a lost quorum.
-const leasesEnd = 2500 * time.Millisecond
+const leasesEnd = 5500 * time.Millisecond
 
 // An outageRun takes one installation through its outages.
 type outageRun struct {
@@ -148,7 +148,7 @@ func (r *outageRun) populate(root *harness.Node, home int, cells ...*harness.Nod
 	r.message = s.publish("t", "before the outage")
 	if r.stored {
 		scopes := `"admin","publish","receive","monitor"`
-		s.call("POST /v1/tokens", fmt.Sprintf(`{"name":"admin","scopes":[%s],"sha256":"%x"}`, scopes, sha256.Sum256([]byte(adminToken))))
+		s.call("POST /v1/tokens?allowOpenValkey=true", fmt.Sprintf(`{"name":"admin","scopes":[%s],"sha256":"%x"}`, scopes, sha256.Sum256([]byte(adminToken))))
 		s.command("ACL SETUSER app on >secret ~* &* +@all")
 	}
 }
@@ -163,6 +163,10 @@ func (r *outageRun) probe(o outage, cause func()) {
 	for _, row := range availabilities {
 		works := row.works[o] == 'y'
 		if row.works[o] == '-' || r.upstream != (row.name == upstreamRow) || r.released && works {
+			continue
+		}
+		// The releases served payloads to stored credentials however long they had no quorum.
+		if strings.HasSuffix(row.name, anonymously) && r.stored || strings.HasSuffix(row.name, asStored) && (!r.stored || r.released) {
 			continue
 		}
 		patience := time.Second

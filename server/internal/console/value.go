@@ -101,6 +101,9 @@ func (c *Console) serveValue(call *server.Call) (any, error) {
 	if !call.Principal().Allows(server.Receive, r.name) {
 		return nil, errs.New(errs.Forbidden, "reading a value needs the scope receive for the key's name")
 	}
+	if err := call.AdmitPayloads(); err != nil {
+		return nil, err
+	}
 	a, err := r.query(proto.QueryKeys, proto.StreamQuery{Keys: []string{kv.Qualify(int(r.db), r.name)}})
 	if err != nil {
 		return nil, err

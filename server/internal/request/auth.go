@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/raft/access"
 	"tercet.dev/tercet/raft/access/need"
 	"tercet.dev/tercet/server/auth"
@@ -46,6 +47,7 @@ func (x *Context) Authorize(scope auth.Access) *errs.Error {
 		return nil
 	}
 	leased, notLoaded := x.tokens.lease.Use(x.Start), x.tokens.notLoaded()
+	x.outdated = !leased && !x.tokens.lease.CoversPayloads(x.Start)
 	p, err := x.Authorizer.Authenticate(x.R)
 	if err != nil && notLoaded != nil && x.Needs.Alone() {
 		x.R = x.R.WithContext(access.WithAlone(x.R.Context(), notLoaded))
@@ -63,7 +65,28 @@ func (x *Context) Authorize(scope auth.Access) *errs.Error {
 	if !leased && notLoaded == nil {
 		x.R = x.tokens.deferCheck(x.R, x.Start, p)
 	}
+	if scope == auth.Receive && x.Needs.Alone() {
+		if e := x.AdmitPayloads(); e != nil {
+			return e
+		}
+	}
 	return x.CountRequest()
+}
+
+// AdmitPayloads must precede a read of payloads from this node's replica. It refuses a stored token that may have been
+// revoked without the node's knowledge. Authorize calls it for routes that need the scope receive.
+func (x *Context) AdmitPayloads() *errs.Error {
+	if !x.outdated || !x.Principal.Stored() {
+		return nil
+	}
+	if !x.tokens.lease.Covers(x.Start) && x.Backend.Status().Health == raft.NoQuorum {
+		return errs.New(errs.NoLeader, "this node has no quorum, so it cannot tell whether the token has been revoked, and shows no payloads").
+			WithHint("ask another node, or use a token from this node's configuration")
+	}
+	if err := x.tokens.confirm(x.R.Context(), x.R, x.Start, x.Principal); err != nil {
+		return errs.From(err)
+	}
+	return nil
 }
 
 // CountRequest counts the request against the token's rate limit.

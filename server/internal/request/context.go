@@ -107,6 +107,8 @@ type Context struct {
 	// Topic and Group are the validated values of {topic} and {group}.
 	Topic, Group string
 
+	// outdated is set if the tokens that admitted the request were too old for payloads.
+	outdated bool
 	// Principal is the authenticated client. It is nil, which allows everything, if authentication is off.
 	Principal *auth.Principal
 

@@ -50,27 +50,30 @@ func (t *storedTokens) awaitLoad(ctx context.Context, arrived time.Time) bool {
 // deferCheck returns a request that is authenticated again before it takes effect.
 func (t *storedTokens) deferCheck(r *http.Request, arrived time.Time, admitted *auth.Principal) *http.Request {
 	saved := r.Clone(r.Context()) // the check may run after the connection has reused r
-	return r.WithContext(access.Defer(r.Context(), func(ctx context.Context) error {
-		ctx, cancel := context.WithTimeout(ctx, t.env.RequestTimeout)
-		defer cancel()
-		if saved.Header[wire.HeaderWait] != nil { // a shutdown ends long polls
-			defer context.AfterFunc(t.env.Drained, cancel)()
+	return r.WithContext(access.Defer(r.Context(), func(ctx context.Context) error { return t.confirm(ctx, saved, arrived, admitted) }))
+}
+
+// confirm waits for the lease, and authenticates a request again.
+func (t *storedTokens) confirm(ctx context.Context, r *http.Request, arrived time.Time, admitted *auth.Principal) error {
+	ctx, cancel := context.WithTimeout(ctx, t.env.RequestTimeout)
+	defer cancel()
+	if r.Header[wire.HeaderWait] != nil { // a shutdown ends long polls
+		defer context.AfterFunc(t.env.Drained, cancel)()
+	}
+	if err := t.lease.Await(ctx, arrived); err != nil && t.env.Draining() {
+		return errs.Of(errs.Draining)
+	} else if err != nil {
+		e := errs.From(err)
+		if status := t.env.Backend.Status(); e.Code == errs.NoLeader && status.Health == raft.NoQuorum {
+			e.Message, e.Hint, _ = strings.Cut(status.Hint, "; ")
 		}
-		if err := t.lease.Await(ctx, arrived); err != nil && t.env.Draining() {
-			return errs.Of(errs.Draining)
-		} else if err != nil {
-			e := errs.From(err)
-			if status := t.env.Backend.Status(); e.Code == errs.NoLeader && status.Health == raft.NoQuorum {
-				e.Message, e.Hint, _ = strings.Cut(status.Hint, "; ")
-			}
-			return e
-		}
-		p, err := t.source.Authenticate(saved)
-		if err == nil && p != nil && !reflect.DeepEqual(p, admitted) {
-			return errs.New(errs.Overloaded, "the token's scopes changed while the request was waiting")
-		}
-		return err
-	}))
+		return e
+	}
+	p, err := t.source.Authenticate(r)
+	if err == nil && p != nil && !reflect.DeepEqual(p, admitted) {
+		return errs.New(errs.Overloaded, "the token's scopes changed while the request was waiting")
+	}
+	return err
 }
 
 // quorumPoll is how often awaitWhile checks its condition.
