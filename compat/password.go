@@ -29,13 +29,25 @@ func SetDefaultPassword(ctx context.Context, b UserDocuments, password string) e
 
 // HasDefaultPassword reports whether the replicated user default needs a password.
 func HasDefaultPassword(ctx context.Context, b UserDocuments) (bool, error) {
+	u, err := storedDefault(ctx, b)
+	return u != nil && !u.NoPassword, err
+}
+
+// DefaultUserIsOpen reports whether the replicated user default serves clients without a login.
+func DefaultUserIsOpen(ctx context.Context, b UserDocuments) (bool, error) {
+	u, err := storedDefault(ctx, b)
+	return err == nil && (u == nil || u.Enabled && u.NoPassword), err
+}
+
+// storedDefault returns nil if the user default has never been changed.
+func storedDefault(ctx context.Context, b UserDocuments) (*acl.User, error) {
 	a, err := b.Query(ctx, proto.Query{Kind: proto.QueryDocuments, Table: usersTable, Key: acl.DefaultName})
 	if err != nil || len(a.Documents) == 0 {
-		return false, err
+		return nil, err
 	}
 	u, err := acl.NewUser(acl.DefaultName).Set(strings.Fields(string(a.Documents[0].Value))...)
 	if err != nil {
-		return false, fmt.Errorf("the stored rules of the user default are invalid: %w", err)
+		return nil, fmt.Errorf("the stored rules of the user default are invalid: %w", err)
 	}
-	return !u.NoPassword, nil
+	return u, nil
 }

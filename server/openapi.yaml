@@ -172,8 +172,10 @@ paths:
       operationId: createToken
       summary: Creates a token. The first token turns authentication on.
       description: >-
-        409 if the name is taken. 412 if the first token is not a non-expiring admin token.
+        409 if the name is taken. 412 if the first token is not a non-expiring admin token, or a node's Valkey port needs no login.
         To rotate a token, create another and then revoke the old one.
+      parameters:
+        - {name: allowOpenValkey, in: query, schema: {type: boolean}, description: Create the first token although a Valkey port needs no login.}
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/NewToken"}}}
@@ -962,4 +964,3 @@ components:
         createdAt: {type: string, format: date-time}
         expiresAt: {type: string, format: date-time}
         secret: {type: string, description: "The token, shown only once."}
-        warning: {type: string, description: "Access to the same data that tokens do not protect, such as a Valkey port without a password."}

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"cmp"
 	"crypto/tls"
 	"net/http"
@@ -47,9 +48,8 @@ type Options struct {
 	// DropHeaders extends the built-in list of request headers that are not stored with a message: names, or prefixes
 	// followed by an asterisk, in any letter case.
 	DropHeaders []string
-	// TokenWarning, if set, describes access to the same data that tokens do not protect, or returns "". The response to
-	// POST /v1/tokens carries the text.
-	TokenWarning func() string
+	// OpenValkeyPorts, if set, returns the addresses of the Valkey ports that need no login. The first token is refused while there is one.
+	OpenValkeyPorts func(context.Context) ([]string, error)
 	// VirtualClock enables POST /v1/clock/advance.
 	VirtualClock bool
 	// TLS enables TLS on the listeners, and HTTP/2 if NextProtos offers it.

@@ -45,7 +45,7 @@ func (s *Server) listRoutes(o Options) []route {
 			route{"GET", contactPrefix + "consume", request.OpReceive, Receive, need.Leader, (*exchange).contactConsume},
 			route{"POST", contactPrefix + "acknowledge", request.OpAcknowledge, Receive, need.Leader, (*exchange).contactAcknowledge})
 	}
-	options := admin.Options{Members: o.Backend, Version: o.Version, VirtualClock: o.VirtualClock, TokenWarning: o.TokenWarning}
+	options := admin.Options{Members: o.Backend, Version: o.Version, VirtualClock: o.VirtualClock, OpenValkeyPorts: o.OpenValkeyPorts}
 	for _, extension := range o.Extensions {
 		if extension.Due != nil {
 			options.Due = append(options.Due, extension.Due)

@@ -342,9 +342,13 @@ func (c *Client) Tokens(ctx context.Context) (wire.Tokens, error) {
 	return get[wire.Tokens](ctx, c, "/v1/tokens")
 }
 
-// CreateToken makes a token.
-func (c *Client) CreateToken(ctx context.Context, t wire.NewToken) (wire.CreatedToken, error) {
-	return call[wire.CreatedToken](ctx, c, request{method: http.MethodPost, path: "/v1/tokens", document: t})
+// CreateToken makes a token. allowOpenValkey allows that it is the first one while a Valkey port needs no login.
+func (c *Client) CreateToken(ctx context.Context, t wire.NewToken, allowOpenValkey bool) (wire.CreatedToken, error) {
+	path := "/v1/tokens"
+	if allowOpenValkey {
+		path += "?allowOpenValkey=true"
+	}
+	return call[wire.CreatedToken](ctx, c, request{method: http.MethodPost, path: path, document: t})
 }
 
 // RevokeToken ends a token. open allows that it is the last one, after which requests need none.

@@ -16,7 +16,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
-	"tercet.dev/tercet/compat"
 	"tercet.dev/tercet/internal/buildinfo"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
@@ -29,6 +28,7 @@ import (
 	"tercet.dev/tercet/server/internal/credentials"
 	"tercet.dev/tercet/server/internal/deadletter"
 	"tercet.dev/tercet/server/internal/jobqueues"
+	"tercet.dev/tercet/server/internal/openport"
 	"tercet.dev/tercet/server/internal/readers"
 	"tercet.dev/tercet/server/internal/schedule"
 	"tercet.dev/tercet/server/nodecert"
@@ -70,8 +70,7 @@ type Node struct {
 	credentials *credentials.Store
 	// httpLimits are set by limitConnections.
 	httpLimits server.Limits
-	// valkeyServer is valkey.srv for HTTP requests, which may arrive while the port is being opened.
-	valkeyServer atomic.Pointer[compat.Server]
+	openPorts  *openport.Finder
 	// linked is cells for the peer port, which is open earlier.
 	linked atomic.Pointer[cell.Router]
 	failed chan error // of the HTTP listeners
@@ -179,8 +178,7 @@ func (n *Node) start(ctx context.Context) error {
 	n.onClose(n.valkey.close)
 	if n.valkey != nil {
 		n.console.SetValkey(n.valkey.srv)
-		n.valkeyServer.Store(n.valkey.srv)
-		n.background(n.warnOfOpenPort)
+		n.openPorts.Serve(n.valkey.srv)
 	}
 	n.registerDiagnostics(&cfg)
 	return err
@@ -285,12 +283,13 @@ func (n *Node) serveHTTP(listeners []net.Listener) error {
 	n.background(notices.Run)
 	n.large = newLargeMemory(n.Raft.MemoryBudget())
 	n.registry.MustRegister(scheduler, backup.Metric(n.Raft), n.large)
+	n.openPorts = openport.New(n.Raft, n.cells.AskCells)
 	n.http, err = server.New(server.Options{
 		Backend: n.cells, Credentials: credentials.Shared{Store: n.credentials, AskCells: n.cells.AskCells},
 		LargeMemory: n.large.pool, NoteReceive: n.readers.NoteReceive,
 		Spool: c.Data, Version: c.Version, Logger: n.log.Named("http"), Registerer: n.registry, Gatherer: n.registry,
 		PublicHosts: c.PublicHosts, VirtualClock: c.VirtualClock, Contact: server.NewNodeContact(n.cells, c.Contact),
-		Authorizer: n.security.Tokens, TLS: n.security.TLS, DropHeaders: c.Security.DropHeaders, TokenWarning: n.openPortWarning,
+		Authorizer: n.security.Tokens, TLS: n.security.TLS, DropHeaders: c.Security.DropHeaders, OpenValkeyPorts: n.openPorts.Find,
 		Regions: n.regions, Limits: n.httpLimits,
 		Extensions: append(n.extensions(scheduler), server.Extension{Due: notices.Due}),
 	})

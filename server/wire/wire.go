@@ -654,6 +654,4 @@ type CreatedToken struct {
 	Token
 	// Secret is the bearer token itself, returned only once. It is empty if the client chose it.
 	Secret string `json:"secret,omitempty"`
-	// Warning is set if the same data is reachable without a token.
-	Warning string `json:"warning,omitempty"`
 }

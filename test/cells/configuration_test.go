@@ -147,7 +147,7 @@ func TestCutOffCellKeepsMessagesForEveryCreatorOfAGroup(t *testing.T) {
 // authenticate turns authentication on, and returns the header value of a second admin token, "old".
 func (in *installation) authenticate() string {
 	create := func(name string) string {
-		return parse[wire.CreatedToken](in.at(0).ok("POST /v1/tokens", `{"name":"`+name+`","scopes":["admin","publish","receive"]}`)).Secret
+		return parse[wire.CreatedToken](in.at(0).ok("POST /v1/tokens?allowOpenValkey=true", `{"name":"`+name+`","scopes":["admin","publish","receive"]}`)).Secret
 	}
 	in.token = create("admin")
 	old := "Bearer " + create("old")

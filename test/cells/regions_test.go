@@ -35,7 +35,7 @@ func (n node) awaitNeighbour(what string, ok func(wire.Neighbour) bool) {
 }
 
 func (n node) createToken(name, scope string) string {
-	return parse[wire.CreatedToken](n.ok("POST /v1/tokens", `{"name":"`+name+`","scopes":["`+scope+`"]}`)).Secret
+	return parse[wire.CreatedToken](n.ok("POST /v1/tokens?allowOpenValkey=true", `{"name":"`+name+`","scopes":["`+scope+`"]}`)).Secret
 }
 
 // regionTokenFlag creates a token for the neighbour.

@@ -59,7 +59,7 @@ func TestDebugArchive(t *testing.T) {
 	client := n.NewClient()
 	defer client.Close()
 	for _, post := range [][2]string{
-		{"/v1/tokens", fmt.Sprintf(`{"name":"a","scopes":["admin","publish","receive"],"sha256":"%x"}`, sha256.Sum256([]byte(admin)))},
+		{"/v1/tokens?allowOpenValkey=true", fmt.Sprintf(`{"name":"a","scopes":["admin","publish","receive"],"sha256":"%x"}`, sha256.Sum256([]byte(admin)))},
 		{"/v1/tokens", fmt.Sprintf(`{"name":"m","scopes":["monitor"],"sha256":"%x"}`, sha256.Sum256([]byte(monitor)))},
 		{"/v1/subscriptions", `{"topic":"orders","consumerGroup":"g","url":"` + endpoint.URL + `"}`},
 		{"/api/v3/topic/orders", payload},

@@ -98,7 +98,7 @@ func (p project) interrupt(dev *harness.Process) {
 func (p project) withContext(url string) project {
 	token := filepath.Join(p.t.TempDir(), "token")
 	p = p.with("ROOT="+token, "NODE_URL="+url)
-	p.run(`tercet token create root --scope admin,publish,receive --server "$NODE_URL" >"$ROOT"`,
+	p.run(`tercet token create root --scope admin,publish,receive --allow-open-valkey --server "$NODE_URL" >"$ROOT"`,
 		`tercet context set prod --server "$NODE_URL" --token-file "$ROOT"`, "tercet context use prod")
 	return p
 }
@@ -231,7 +231,7 @@ func TestInitHelper(t *testing.T) {
 	url := harness.Start(t, harness.Options{Nodes: 1, Args: pushArgs}).Leader().URL()
 	p := newProject(t, application(t, "express"), nil).with("TERCET_SERVER="+url, "TERCET_URL="+url, "WEBHOOK_SECRET="+pushSecret,
 		"NODE_ENV=production", "PREFIXES="+string(encoded), fmt.Sprint("CLOSED_URL=http://localhost:", harness.FreePorts(t, 1)))
-	out := p.run("export TERCET_TOKEN=$(tercet token create root --scope admin,publish,receive)",
+	out := p.run("export TERCET_TOKEN=$(tercet token create root --scope admin,publish,receive --allow-open-valkey)",
 		"export PUBLISH_TOKEN=$(tercet token create sender --scope publish)", "node --test --test-reporter=tap helper.test.js")
 	if !strings.Contains(out, "\n# pass 11\n") {
 		t.Error(out)

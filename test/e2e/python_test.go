@@ -99,7 +99,7 @@ func TestPythonPage(t *testing.T) {
 	certificates := harness.NewCertificates(t, t.TempDir())
 	url := harness.Start(t, harness.Options{Nodes: 1, TLS: certificates}).Leader().URL()
 	p = p.with("ROOT="+filepath.Join(t.TempDir(), "token"), "NODE_URL="+url, "TERCET_CA="+certificates.CA)
-	p.run(`tercet token create root --scope admin,publish,receive --server "$NODE_URL" >"$ROOT"`,
+	p.run(`tercet token create root --scope admin,publish,receive --allow-open-valkey --server "$NODE_URL" >"$ROOT"`,
 		`tercet context set prod --server "$NODE_URL" --token-file "$ROOT" --ca "$TERCET_CA"`, "tercet context use prod")
 	worker := p.startGroup(regexp.MustCompile(`https://[\w.:]+`).ReplaceAllString(strings.Join(deploy, "\n"), url))
 	p.await(worker, "receiving orders")

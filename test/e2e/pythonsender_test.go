@@ -38,7 +38,7 @@ func TestPythonWithLimits(t *testing.T) {
 	testenv.Integration(t)
 	p := newPythonWorker(t).atNewNode()
 	token := p.run("tercet topic create full --depth-max 37 >/dev/null", "tercet group create full g >/dev/null",
-		"export TERCET_TOKEN=$(tercet token create root --scope admin,publish,receive 2>/dev/null)",
+		"export TERCET_TOKEN=$(tercet token create root --scope admin,publish,receive --allow-open-valkey 2>/dev/null)",
 		"tercet token create shop --scope publish,receive --bytes-per-day 800000 2>/dev/null")
 	p.with("TERCET_TOKEN=" + token).unittest("test_batches.Limits")
 }

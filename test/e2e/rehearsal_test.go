@@ -86,7 +86,7 @@ func rehearse(t *testing.T, deployment string) {
 		"tercet.yaml": fmt.Sprintf(rehearsalManifest, deployment, time.Now().UTC().Add(12*time.Hour).Hour()),
 		"vercel.json": `{"functions": {"api/q.js": {"experimentalTriggers": [{"type": "queue/v2beta", "topic": "orders", "retryAfterSeconds": 3000}]}}}`,
 	}).with("TERCET_SERVER="+node.URL(), "APP_URL="+production.serve(t), "SECRET="+pushSecret, "ID=d1", "no_proxy=*")
-	token := p.run("tercet token create ops --scope admin,publish,receive 2>/dev/null | tee token")
+	token := p.run("tercet token create ops --scope admin,publish,receive --allow-open-valkey 2>/dev/null | tee token")
 	p = p.with("TERCET_TOKEN=" + token)
 	const advance = `curl -fsS "$TERCET_SERVER/v1/clock/advance" -H "Authorization: Bearer $TERCET_TOKEN" -H 'Content-Type: application/json' ` +
 		`-d '{"seconds": %d, "waitSeconds": 60}'`

@@ -64,7 +64,7 @@ func TestDoctorFindsUnreadMessages(t *testing.T) {
 
 	token := ""
 	for _, scope := range []string{"admin", "monitor"} {
-		out := run(token, "token", "create", scope, "--scope", scope, "-o", "json")
+		out := run(token, "token", "create", scope, "--scope", scope, "--allow-open-valkey", "-o", "json")
 		_, token, _ = strings.Cut(out, `"secret":"`)
 		token, _, _ = strings.Cut(token, `"`)
 	}

@@ -37,7 +37,7 @@ func (w *world) requireTokens() {
 		w.must(w.cells[0], "topic spread spread")
 	}
 	w.awaitHealth(func() error {
-		answer := w.call(w.reachable(0).client, "POST /v1/tokens", newToken("admin", "admin", "publish", "receive"))
+		answer := w.call(w.reachable(0).client, "POST /v1/tokens?allowOpenValkey=true", newToken("admin", "admin", "publish", "receive"))
 		if answer.Outcome != harness.OK && answer.Status != http.StatusConflict {
 			return fmt.Errorf("create a token: %v", answer)
 		}

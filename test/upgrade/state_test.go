@@ -51,7 +51,7 @@ func (d *dataset) token() string { return d.expand("$scoped-token-0123456789abcd
 
 // createAdmin creates the first token. From then on, every request needs one.
 func createAdmin(s *session) {
-	s.call("POST /v1/tokens", fmt.Sprintf(`{"name":"admin","scopes":["admin","publish","receive"],"sha256":"%x"}`, sha256.Sum256([]byte(adminToken))))
+	s.call("POST /v1/tokens?allowOpenValkey=true", fmt.Sprintf(`{"name":"admin","scopes":["admin","publish","receive"],"sha256":"%x"}`, sha256.Sum256([]byte(adminToken))))
 }
 
 // receive leases up to n messages for an hour.

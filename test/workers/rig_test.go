@@ -63,7 +63,7 @@ func withTokens(t testing.TB, nodes *harness.Cluster, o harness.Options) *cluste
 	t.Cleanup(c.admin.Close)
 	for _, token := range [][]string{{adminToken, "admin", "publish", "receive"}, {publishToken, "publish"}, {receiveToken, "receive"}} {
 		hash := fmt.Sprintf("%x", sha256.Sum256([]byte(token[0])))
-		if _, err := c.admin.CreateToken(t.Context(), wire.NewToken{Name: token[1], Scopes: token[1:], SHA256: hash}); err != nil {
+		if _, err := c.admin.CreateToken(t.Context(), wire.NewToken{Name: token[1], Scopes: token[1:], SHA256: hash}, true); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -23,8 +23,8 @@ type Options struct {
 	Version string
 	// VirtualClock enables POST /v1/clock/advance.
 	VirtualClock bool
-	// TokenWarning, if set, returns a warning about access that tokens do not protect, for the response to POST /v1/tokens.
-	TokenWarning func() string
+	// OpenValkeyPorts is that of server.Options.
+	OpenValkeyPorts func(context.Context) ([]string, error)
 	// Busy holds the Busy function of each server.Extension.
 	Busy []func(context.Context) bool
 	// Due holds the Due function of each server.Extension.
@@ -43,7 +43,7 @@ type Route struct {
 
 // Routes returns the routes of one server. Each must also be described in server/openapi.yaml.
 func Routes(o Options) []Route {
-	cluster, clock, issuer, rates := cluster{o.Members, o.Version}, clock{o.VirtualClock, o.Busy, o.Due}, tokenIssuer{o.TokenWarning}, new(rates)
+	cluster, clock, issuer, rates := cluster{o.Members, o.Version}, clock{o.VirtualClock, o.Busy, o.Due}, tokenIssuer{o.OpenValkeyPorts}, new(rates)
 	return []Route{
 		{"GET", "/v1/node", auth.Admin | auth.Monitor, need.Local, cluster.showNode},
 		{"GET", "/v1/cluster", auth.Admin | auth.Monitor, need.Local, showCluster},

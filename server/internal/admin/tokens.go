@@ -60,7 +60,24 @@ func listTokens(x *request.Context) (any, *errs.Error) {
 	return out, nil
 }
 
-type tokenIssuer struct{ warning func() string }
+type tokenIssuer struct {
+	openValkeyPorts func(context.Context) ([]string, error)
+}
+
+// refuseOpenPorts keeps the first token from seeming to protect topics that a Valkey port serves to anyone.
+func (api tokenIssuer) refuseOpenPorts(ctx context.Context, x *request.Context) *errs.Error {
+	if api.openValkeyPorts == nil || x.R.URL.Query().Get("allowOpenValkey") == "true" {
+		return nil
+	}
+	switch open, err := api.openValkeyPorts(ctx); {
+	case err != nil:
+		return errs.From(err)
+	case len(open) > 0:
+		return errs.New(errs.Precondition, "tokens protect only HTTP, and the Valkey port serves every topic without a login at %s", strings.Join(open, ", ")).
+			WithHint("close it first with `tercet user set default off`, or in the file of --valkey-acl; to leave it open, add --allow-open-valkey (?allowOpenValkey=true)")
+	}
+	return nil
+}
 
 // createToken handles POST /v1/tokens.
 func (api tokenIssuer) createToken(x *request.Context) (any, *errs.Error) {
@@ -91,6 +108,11 @@ func (api tokenIssuer) createToken(x *request.Context) (any, *errs.Error) {
 		return nil, errs.New(errs.Precondition, "the first token must be a non-expiring admin token for all topics, because it turns authentication on").
 			WithHint("create a token with the scope admin first")
 	}
+	if first {
+		if e := api.refuseOpenPorts(ctx, x); e != nil {
+			return nil, e
+		}
+	}
 	value, err := json.Marshal(&t)
 	if err != nil {
 		return nil, errs.Of(errs.Internal).With(err)
@@ -105,9 +127,6 @@ func (api tokenIssuer) createToken(x *request.Context) (any, *errs.Error) {
 	}
 	enforceTokens(ctx, x, first) // the first token revokes access without one
 	out.Token = tokenOf(&t, tokenOfCluster)
-	if api.warning != nil {
-		out.Warning = api.warning()
-	}
 	return created{out}, nil
 }
 

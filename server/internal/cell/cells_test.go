@@ -46,7 +46,7 @@ func TestJoin(t *testing.T) {
 	check(t, fresh.Acknowledge(ctx, "t", group, lease.Receipt))
 
 	// A token is created once, through any cell, and holds in all.
-	admin := get(fresh.CreateToken(ctx, wire.NewToken{Name: "admin", Scopes: []string{"admin"}})).must(t).Secret
+	admin := get(fresh.CreateToken(ctx, wire.NewToken{Name: "admin", Scopes: []string{"admin"}}, false)).must(t).Secret
 	for _, c := range []*celltest.Cell{root, fresh} {
 		celltest.Await(t, func() error {
 			if _, err := c.Cells(ctx); codeOf(err) != "unauthorized" {
@@ -55,7 +55,7 @@ func TestJoin(t *testing.T) {
 			return nil
 		})
 	}
-	limited := get(fresh.With(admin).CreateToken(ctx, wire.NewToken{Name: "limited", Scopes: []string{"publish"}, Limits: wire.TokenLimits{BytesPerDay: 10}})).must(t).Secret
+	limited := get(fresh.With(admin).CreateToken(ctx, wire.NewToken{Name: "limited", Scopes: []string{"publish"}, Limits: wire.TokenLimits{BytesPerDay: 10}}, false)).must(t).Secret
 	publish := func(c *celltest.Cell) error {
 		_, _, err := c.With(limited).Send(ctx, "t", message("0123456789"), api.Default)
 		return err

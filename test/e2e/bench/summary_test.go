@@ -34,7 +34,7 @@ func TestSummaryOfASecureClusterBesideValkey(t *testing.T) {
 	defer api.Close()
 	for _, token := range []struct{ name, secret, scopes string }{{"admin", admin, `"admin","publish","receive"`}, {"sender", sender, `"publish"`}} {
 		body := fmt.Sprintf(`{"name":%q,"sha256":"%x","scopes":[%s]}`, token.name, sha256.Sum256([]byte(token.secret)), token.scopes)
-		if answer := api.Do(t.Context(), "POST", "/v1/tokens", nil, strings.NewReader(body)); answer.Outcome != harness.OK {
+		if answer := api.Do(t.Context(), "POST", "/v1/tokens?allowOpenValkey=true", nil, strings.NewReader(body)); answer.Outcome != harness.OK {
 			t.Fatal(answer)
 		}
 	}

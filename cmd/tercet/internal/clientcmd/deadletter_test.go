@@ -42,7 +42,7 @@ func TestRejectedMessageCausesANotice(t *testing.T) {
 
 func TestSettingDeadLetterTopic(t *testing.T) {
 	root := newJob(t, wholeNode(t).url)
-	root = root.with("TERCET_TOKEN", root.run(0, "token create root --scope admin,publish,receive"))
+	root = root.with("TERCET_TOKEN", root.run(0, "token create root --scope admin,publish,receive --allow-open-valkey"))
 	apply := "apply -f " + clitest.File(t, "source: shop\ngroups: [{topic: orders, name: g, park: true, deadLetterTopic: failed}]")
 	root.run(0, "group create orders g")
 	reader := root.with("TERCET_TOKEN", root.run(0, "token create reader --scope admin,receive --scope publish:orders"))

@@ -155,7 +155,7 @@ func TestScheduleRunCountsAgainstTheTokensQuota(t *testing.T) {
 	c := wholeNode(t)
 	c.apply(dailySchedule+"  body: "+strings.Repeat("x", 600), "", true)
 	token := clitest.File(t, strings.Repeat("0123456789abcdef", 2))
-	c.must("token", "create", "root", "--scope", "admin", "--scope", "publish", "--bytes-per-day", "1000", "--value-file", token)
+	c.must("token", "create", "root", "--allow-open-valkey", "--scope", "admin", "--scope", "publish", "--bytes-per-day", "1000", "--value-file", token)
 	c.must("schedule", "run", "s", "--token-file", token)
 	if code, _, stderr := c.run("schedule", "run", "s", "--token-file", token); code == 0 || !strings.Contains(stderr, "quota") {
 		t.Errorf("exit %d: %s", code, stderr)

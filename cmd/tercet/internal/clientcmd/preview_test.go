@@ -96,7 +96,7 @@ func TestPreviewsAreSeparateAndDeletedAlone(t *testing.T) {
 func TestPreviewTokenAndRefusals(t *testing.T) {
 	app := serveApp(t, http.NotFound)
 	root := newJob(t, wholeNode(t).url).with("APP_URL", app)
-	root = root.with("TERCET_TOKEN", root.run(0, "token create root --scope admin,publish,receive"))
+	root = root.with("TERCET_TOKEN", root.run(0, "token create root --scope admin,publish,receive --allow-open-valkey"))
 	apply := applyEverything(t, "shop")
 	root.run(0, apply)
 	root.run(cli.ExitUsage, "token create ci --scope publish --preview=", "name is empty")
@@ -149,7 +149,7 @@ func TestPreviewTokenAndRefusals(t *testing.T) {
 func TestPreviewTokenCannotUseAnotherSource(t *testing.T) {
 	url, app := wholeNode(t).url, serveApp(t, http.NotFound)
 	root := newJob(t, url)
-	root = root.with("TERCET_TOKEN", root.run(0, "token create root --scope admin,publish,receive"))
+	root = root.with("TERCET_TOKEN", root.run(0, "token create root --scope admin,publish,receive --allow-open-valkey"))
 	ofPreview := root.run(0, "token create ci --scope admin,receive --preview a")
 	ofTeam := root.run(0, "token create team --scope admin:mail --scope receive:mail")
 	bodies := map[string]string{

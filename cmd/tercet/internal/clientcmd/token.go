@@ -36,6 +36,7 @@ func (a *app) tokenCreateCommand() *cobra.Command {
 	var t wire.NewToken
 	var valueFile, previewName string
 	var ttl time.Duration
+	var allowOpenValkey bool
 	var cmd *cobra.Command
 	cmd = &cobra.Command{
 		Use:   "create NAME --scope SCOPE...",
@@ -46,8 +47,8 @@ Join several with commas, and add :TOPIC or
 :PREFIX* to restrict them.
 
 The first token turns authentication on, so it must have the scope admin. Tokens do not protect the
-Valkey port: see 'tercet user'. To rotate a token, create another, update the clients, then revoke
-the old one.`,
+Valkey port, so the first is refused while that needs no login: see 'tercet user'. To rotate a token,
+create another, update the clients, then revoke the old one.`,
 		Example: cli.Examples(`
 			tercet token create root --scope admin,publish,receive
 			tercet token create shop --scope publish:orders-* --scope receive:bills --requests-per-second 100
@@ -85,16 +86,13 @@ the old one.`,
 				return cli.Usage(err)
 			}
 			t.SHA256 = hash
-			created, err := cl.CreateToken(ctx, t)
+			created, err := cl.CreateToken(ctx, t, allowOpenValkey)
 			if e, ok := errors.AsType[*api.Error](err); ok && e.Outcome == errs.Unknown && valueFile == "" {
 				// Every request may need it from now on.
 				a.Note("the token may or may not have been created; if it was, this is it: %s", secret)
 			}
 			if err != nil {
 				return err
-			}
-			if created.Warning != "" {
-				a.Note("warning: %s", created.Warning)
 			}
 			if valueFile == "" {
 				created.Secret = secret
@@ -114,6 +112,7 @@ the old one.`,
 	f.StringArrayVar(&t.Scopes, "scope", nil, "permission as `ACCESS[:TOPIC]`; may be repeated")
 	f.StringVar(&previewName, "preview", "", "restrict the scopes to the topics of the preview with this `name`")
 	f.StringVar(&valueFile, "value-file", "", "`file` with the token to use instead of a new one; - is stdin")
+	f.BoolVar(&allowOpenValkey, "allow-open-valkey", false, "create the first token although a Valkey port serves every topic without a login")
 	f.DurationVar(&ttl, "ttl", 0, "lifetime of the token (default: until it is revoked)")
 	f.Float64Var(&t.Limits.RequestsPerSecond, "requests-per-second", 0, "cluster-wide request `rate` limit (default: none)")
 	f.IntVar(&t.Limits.Burst, "burst", 0, "`number` of requests allowed in a burst (default: one second's worth)")

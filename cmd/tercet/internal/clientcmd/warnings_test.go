@@ -1,39 +1,21 @@
 package clientcmd
 
 import (
-	"bytes"
-	"crypto/rand"
-	"os"
-	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 
 	"github.com/hashicorp/go-hclog"
 
-	"tercet.dev/tercet/cmd/tercet/internal/clitest"
 	"tercet.dev/tercet/server/daemon"
 )
 
-type lockedLog struct {
-	sync.Mutex
-	bytes.Buffer
-}
-
-func (l *lockedLog) has(text string) bool {
-	l.Lock()
-	defer l.Unlock()
-	return strings.Contains(l.String(), text)
-}
-
-// The warnings of a whole node reach the command line and the log, and --drop-header reaches the HTTP server.
+// The warnings of a whole node reach the command line, and --drop-header reaches the HTTP server.
 func TestWarnings(t *testing.T) {
-	var log lockedLog
 	config := daemon.Defaults()
 	config.NodeID, config.Data = "n1", t.TempDir()
 	config.HTTP, config.Peer, config.Valkey.Addr = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
 	config.Security.DropHeaders = []string{"x-corp-*"}
-	config.Logger = hclog.New(&hclog.LoggerOptions{Output: &log.Buffer, Mutex: &log.Mutex})
+	config.Logger = hclog.NewNullLogger()
 	node, err := daemon.Start(t.Context(), config)
 	if err != nil {
 		t.Fatal(err)
@@ -77,22 +59,4 @@ func TestWarnings(t *testing.T) {
 	if got := c.must("message", "list", "now", "-o", "json"); strings.Contains(got, "private") || !strings.Contains(got, "public") {
 		t.Errorf("stored: %s", got)
 	}
-
-	const warning = "tokens protect HTTP only"
-	if log.has(warning) {
-		t.Error("the node warns although there are no tokens")
-	}
-	const secret = "0123456789abcdef0123456789abcdef"
-	if got := stderr(secret, "token", "create", "root", "--scope", "admin", "--value-file", "-"); !strings.Contains(got, warning) {
-		t.Errorf("token create: %q", got)
-	}
-	clitest.Await(t, "the warning in the log", func() bool { return log.has(warning) })
-	tokenFile := filepath.Join(t.TempDir(), "token")
-	if err := os.WriteFile(tokenFile, []byte(secret), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	c.must("user", "set", "default", "off", "--token-file", tokenFile)
-	clitest.Await(t, "a token without the warning", func() bool {
-		return !strings.Contains(stderr("", "token", "create", rand.Text(), "--scope", "monitor", "--token-file", tokenFile), warning)
-	})
 }

@@ -45,7 +45,7 @@ func (c *cluster) ensureToken(ctx context.Context, name, file, scope string) err
 	if err != nil {
 		return fmt.Errorf("%s: %w", c.dir.Path(file), err)
 	}
-	_, err = c.client.CreateToken(ctx, wire.NewToken{Name: name, SHA256: hash, Scopes: []string{scope}})
+	_, err = c.client.CreateToken(ctx, wire.NewToken{Name: name, SHA256: hash, Scopes: []string{scope}}, false)
 	if err != nil && !errors.Is(err, errs.Of(errs.Conflict)) {
 		return fmt.Errorf("creating the token %s: %w", name, err)
 	}

@@ -69,7 +69,7 @@ test("a new cluster shows its health and the next command", async () => {
 
 test("log in", async () => {
   for (const [name, scope] of [["root", "admin,publish,receive"], ["viewer", "receive:orders"]]) {
-    secrets[name] = (await api("POST", "/v1/tokens", { name, scopes: [scope] })).secret;
+    secrets[name] = (await api("POST", "/v1/tokens?allowOpenValkey=true", { name, scopes: [scope] })).secret;
     useToken(secrets.root);
     while ((await fetch(`${home.http}/v1/console/status`, { headers: { Authorization: `Bearer ${secrets[name]}` } }).then((r) => r.json())).token !== name);
   }
