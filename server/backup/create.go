@@ -25,7 +25,7 @@ type Source func(ctx context.Context, request []byte, recipientsHash string) (io
 type CreateOptions struct {
 	// EncryptTo, if set, encrypts the backup.
 	EncryptTo *Recipients
-	// AllowPlaintext lets an unencrypted backup follow an encrypted one.
+	// AllowPlaintext lets an unencrypted backup be the first in its destination, or follow an encrypted one.
 	AllowPlaintext bool
 	// SkipReadBack checks only the size of the stored chunks that the backup reuses.
 	SkipReadBack bool
@@ -67,6 +67,13 @@ func Create(ctx context.Context, s Store, source Source, o CreateOptions) (Resul
 		return Result{}, err
 	}
 	defer lock.Release()
+	if o.EncryptTo == nil && !o.AllowPlaintext { // before the node spends time on checking its data
+		if all, err := ids(ctx, s); err != nil {
+			return Result{}, err
+		} else if len(all) == 0 {
+			return Result{}, fmt.Errorf("no backup was made: the first one in %s would hold every message and secret in clear text: %w", s.Path(""), ErrPlaintext)
+		}
+	}
 	c := &creation{CreateOptions: o, store: s, source: source, results: chunkResults{}}
 	if c.known, err = storedChunks(ctx, s, o.EncryptTo); err != nil {
 		return Result{}, err

@@ -48,7 +48,7 @@ func source(c *api.Client) backup.Source {
 }
 
 func options(to *backup.Recipients) backup.CreateOptions {
-	return backup.CreateOptions{EncryptTo: to, Transfer: noProgress, ReadBack: noProgress}
+	return backup.CreateOptions{EncryptTo: to, AllowPlaintext: true, Transfer: noProgress, ReadBack: noProgress}
 }
 
 func create(t testing.TB, s backup.Store, c *api.Client) (*backup.Manifest, int64) {

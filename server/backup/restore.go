@@ -23,7 +23,7 @@ func Restore(ctx context.Context, s Store, m *Manifest, dir, node string, progre
 }
 
 // ErrRehearsalOfCell refuses a rehearsal of a cell, which serves nothing without the other cells.
-var ErrRehearsalOfCell = errors.New("--rehearsal cannot restore cells; restore them without it, on a network that cannot reach production")
+var ErrRehearsalOfCell = errors.New("--rehearsal cannot restore cells; restore them with --live, on a network that cannot reach production")
 
 // RestoreRehearsal is Restore for a copy that must not act on production. The directory has its mark before a node can start from it.
 func RestoreRehearsal(ctx context.Context, s Store, m *Manifest, dir, node string, progress Progress) (clusterID string, err error) {

@@ -50,8 +50,8 @@ var (
 	ErrCellRequired = errors.New("choose the cell to restore with --cell")
 	// ErrIDRequired means that the destination holds backups of several clusters, and none was named.
 	ErrIDRequired = errors.New("choose the backup to restore with --id")
-	// ErrPlaintext means that an unencrypted backup would follow an encrypted one.
-	ErrPlaintext = errors.New("pass --encrypt-to, or --allow-plaintext to stop encrypting")
+	// ErrPlaintext means that an unencrypted backup would be its destination's first, or follow an encrypted one.
+	ErrPlaintext = errors.New("pass --encrypt-to with a public key from age-keygen, or --allow-plaintext")
 	// ErrIdentity means that a backup is encrypted, and no identity was given that decrypts it.
 	ErrIdentity = errors.New("no identity decrypts the backup")
 	// ErrDamaged means that a file of a backup is missing or fails its checksum.

@@ -9,7 +9,7 @@ import (
 const backupAgeMax = 50 * time.Hour
 
 func checkBackup(f *Facts, report report) string {
-	const fix = "read the log of the scheduled backup, or run `tercet backup create DEST`"
+	const fix = "read the log of the scheduled backup, or run `tercet backup create DEST --encrypt-to KEY`"
 	var newest float64
 	for _, at := range f.gauges("tercet_backup_last_success_timestamp_seconds") {
 		newest = max(newest, at)
@@ -21,7 +21,7 @@ func checkBackup(f *Facts, report report) string {
 				break
 			}
 		}
-		return "none is recorded; take one with `tercet backup create DEST`"
+		return "none is recorded; take one with `tercet backup create DEST --encrypt-to KEY`"
 	}
 	last := time.Unix(int64(newest), 0).UTC()
 	age := f.Time.Sub(last)

@@ -240,7 +240,7 @@ func checkCells(f *Facts, report report) string {
 			report(Failure, fmt.Sprintf("cell %d has no leader, and its messages wait", c.ID),
 				"start its other nodes; "+recoverCell)
 		case !c.Up:
-			fix := fmt.Sprintf("start its nodes; %s; if none has, restore it with `tercet backup restore DEST --cell %d`",
+			fix := fmt.Sprintf("start its nodes; %s; if none has, restore it with `tercet backup restore DEST --cell %d --live`",
 				recoverCell, c.ID)
 			if c.ID != 0 {
 				fix += fmt.Sprintf(", or give up its messages with `tercet cell remove %d --force`", c.ID)

@@ -119,7 +119,7 @@ func (in *installation) cut(cell int, others ...int) {
 func (in *installation) save() string {
 	in.t.Helper()
 	dir := in.t.TempDir()
-	in.at(0).cli("", "backup create "+dir)
+	in.at(0).cli("", "backup create --allow-plaintext "+dir)
 	return dir
 }
 
@@ -129,7 +129,7 @@ func (in *installation) restore(cell int, dir string) node {
 	in.Kill(in.at(cell).Node)
 	in.cells[cell] = in.newCluster(cell, 1)
 	n := in.at(cell)
-	n.cli("", fmt.Sprintf("backup restore %s --cell %d --data %s --node-id %s", dir, cell, n.Data, n.ID))
+	n.cli("", fmt.Sprintf("backup restore --live %s --cell %d --data %s --node-id %s", dir, cell, n.Data, n.ID))
 	in.Start(n.Node)
 	in.until("a leader", func() error { return differs(parse[wire.Cluster](n.do("GET /v1/cluster", "")).Leader, n.ID) })
 	return n

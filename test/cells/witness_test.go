@@ -22,7 +22,7 @@ func TestCellThatRefusesConnectionsIsNotGivenUp(t *testing.T) {
 	root, other, dir := in.at(0), in.at(1), in.save()
 	clone := func(cell int) node {
 		n := node{in.newCluster(cell, 1).Nodes[0], in}
-		n.cli("", fmt.Sprintf("backup restore %s --cell %d --data %s --node-id %s", dir, cell, n.Data, n.ID))
+		n.cli("", fmt.Sprintf("backup restore --live %s --cell %d --data %s --node-id %s", dir, cell, n.Data, n.ID))
 		in.Start(n.Node)
 		in.until("a leader", func() error { return differs(parse[wire.Cluster](n.do("GET /v1/cluster", "")).Leader, n.ID) })
 		return n

@@ -218,10 +218,10 @@ func TestHeldPopReturnsAfterARestore(t *testing.T) {
 	c.must(t, "LPUSH jobs "+job)
 	dial(t, n.Valkey).send("RPOP jobs")
 	testenv.Eventually(t, "the pop", func() bool { return c.must(t, "LLEN jobs") == "0" })
-	run(t, "", nil, harness.Binary(t), "backup", "create", backups, "--server", n.URL())
+	run(t, "", nil, harness.Binary(t), "backup", "create", "--allow-plaintext", backups, "--server", n.URL())
 	n.Kill()
 	n.Wipe()
-	run(t, "", nil, harness.Binary(t), "backup", "restore", backups, "--data", n.Data)
+	run(t, "", nil, harness.Binary(t), "backup", "restore", "--live", backups, "--data", n.Data)
 	n.StartWith()
 	if got := settled(t, n.Valkey, "BRPOP jobs 60"); got != "[jobs "+job+"]" {
 		t.Errorf("the restored cluster has %.40s", got)

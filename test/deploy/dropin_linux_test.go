@@ -192,7 +192,7 @@ func testDropInSidecar(t *testing.T) {
 	await(t, "SIGHUP", "sh -c", docker+"logs main 2>&1")
 	command(t, in+"tercet topic list --server http://localhost:7300")
 	command(t, in+"tercet doctor")
-	command(t, in+"tercet backup create /data/backup")
+	command(t, in+"tercet backup create --allow-plaintext /data/backup")
 
 	second := startDropIn(t, "second", "--read-only --network container:main -v second:/second "+dropIn+" --port 6380 --dir /second")
 	command(t, second+"tercet send other z")

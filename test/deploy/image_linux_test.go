@@ -113,7 +113,7 @@ func testImage(t *testing.T, argument, port string, nodes int) {
 	wantText(t, valkey(t, "SET", "key", "kept"), "OK")
 	command(t, docker+"run --rm --network "+network+" "+image+" send orders by-name --server http://queue:"+port)
 	wantPush(t, network)
-	await(t, "", docker+"exec queue tercet backup create /tmp/backup")
+	await(t, "", docker+"exec queue tercet backup create --allow-plaintext /tmp/backup")
 	var status harness.ClusterStatus
 	check(t, json.Unmarshal([]byte(command(t, docker+"exec queue tercet cluster status -o json")), &status))
 	if len(status.Nodes) != nodes {

@@ -69,5 +69,5 @@ func TestBackupUnit(t *testing.T) {
 	if a := client.Do(t.Context(), "GET", "/v1/backup/last", nil, nil); !strings.Contains(string(a.Body), `"encrypted":true`) {
 		t.Errorf("the cluster's record: %v", a)
 	}
-	run(t, nil, binary, "backup", "restore", dest, "--identity", key, "--data", t.TempDir())
+	run(t, nil, binary, "backup", "restore", "--live", dest, "--identity", key, "--data", t.TempDir())
 }

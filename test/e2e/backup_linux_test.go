@@ -94,7 +94,7 @@ func BenchmarkBackupUnderLoad(b *testing.B) {
 	for b.Loop() {
 		measure("settling", func() { time.Sleep(*backupBaseline / 2) })
 		measure("before", func() { time.Sleep(*backupBaseline) })
-		backup := exec.CommandContext(b.Context(), harness.Binary(b), "backup", "create", cmp.Or(*backupTo, b.TempDir()), "--server", followers[0].URL())
+		backup := exec.CommandContext(b.Context(), harness.Binary(b), "backup", "create", "--allow-plaintext", cmp.Or(*backupTo, b.TempDir()), "--server", followers[0].URL())
 		start := time.Now()
 		measure("during", func() {
 			if out, err := backup.CombinedOutput(); err != nil {

@@ -81,9 +81,9 @@ func TestCellBackup(t *testing.T) {
 	runCLI(t, 0, "cell add %s --server %s", b.URL(), a.URL())
 	runCLI(t, 0, "topic move orders 1 --server %s", a.URL())
 	runCLI(t, 0, "send orders second --server %s", a.URL())
-	runCLI(t, 0, "backup create %s --server %s", dest, b.URL())
+	runCLI(t, 0, "backup create --allow-plaintext %s --server %s", dest, b.URL())
 	runCLI(t, 0, "backup verify %s", dest)
-	runCLI(t, 2, "backup restore %s --data %s", dest, t.TempDir())
+	runCLI(t, 2, "backup restore --live %s --data %s", dest, t.TempDir())
 	runCLI(t, 4, "backup restore %s --data %s --rehearsal", dest, t.TempDir())
 	runCLI(t, 4, "backup restore %s --data %s --rehearsal --cell 0", dest, t.TempDir())
 
@@ -91,7 +91,7 @@ func TestCellBackup(t *testing.T) {
 	restore := func(old *harness.Node, cell int) *harness.Node {
 		old.Kill()
 		n := harness.New(t, harness.Options{Nodes: 1}).Nodes[0]
-		if out := runCLI(t, 0, "backup restore %s --cell %d --data %s", dest, cell, n.Data); !strings.Contains(out, "tercet cell add") {
+		if out := runCLI(t, 0, "backup restore --live %s --cell %d --data %s", dest, cell, n.Data); !strings.Contains(out, "tercet cell add") {
 			t.Errorf("the restore does not name the next step: %s", out)
 		}
 		n.StartWith()

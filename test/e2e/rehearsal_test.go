@@ -93,7 +93,7 @@ func rehearse(t *testing.T, deployment string) {
 	p.run("tercet apply -f tercet.yaml", "tercet send orders retried --deployment d1", fmt.Sprintf(advance, 0),
 		"tercet send orders soon --deployment d1 --delay 30m", "tercet send orders reminder --deployment d1 --delay 100h",
 		"tercet send orders poison --deployment d1 --delay 150h",
-		`tercet subscription create mail --group other --url "$APP_URL"`, "tercet send mail m --delay 160h", "tercet backup create backups")
+		`tercet subscription create mail --group other --url "$APP_URL"`, "tercet send mail m --delay 160h", "tercet backup create --allow-plaintext backups")
 	server := fmt.Sprintf("exec tercet server --node-id n1 --http :%d --peer :%d --virtual-clock --push-allow 127.0.0.1 ", port, port+1)
 	says := func(command, want string) {
 		t.Helper()
@@ -101,7 +101,8 @@ func rehearse(t *testing.T, deployment string) {
 			t.Errorf("%s: want %q in:\n%s", command, want, out)
 		}
 	}
-	says("tercet backup restore backups --data plain", "pushes to its real endpoints")
+	says("tercet backup restore backups --data plain", "pass either --live or --rehearsal")
+	p.run("tercet backup restore backups --data plain --live")
 	says(server+`--data plain --rehearsal-url "$APP_URL"`, "not a rehearsal's")
 
 	app := &rehearsalApp{queue: copyURL, token: token}

@@ -64,7 +64,7 @@ func (w *world) backUp(args) {
 	w.heal(nil)
 	w.backup = w.mark()
 	w.check(os.RemoveAll(w.backups))
-	w.must(w.backedUp(nil), "backup create --rate 0 "+w.backups)
+	w.must(w.backedUp(nil), "backup create --allow-plaintext --rate 0 "+w.backups)
 }
 
 // restore replaces a cluster with one that is built from a new backup, or from the last one. The
@@ -85,7 +85,7 @@ func (w *world) restore(x args) {
 	}
 	id := slices.Index(w.cells, old)
 	c := w.newCell(id)
-	command := fmt.Sprint("backup restore ", w.backups, " --data ", c.nodes[0].Data, " --node-id ", c.nodes[0].ID)
+	command := fmt.Sprint("backup restore --live ", w.backups, " --data ", c.nodes[0].Data, " --node-id ", c.nodes[0].ID)
 	if w.hasCells() {
 		command += fmt.Sprint(" --cell ", id)
 	}

@@ -47,7 +47,6 @@ func TestWriteBackupUnderLoad(t *testing.T) {
 	needsWrite(t)
 	forEachRelease(t, releases[1:], func(t *testing.T, r release) {
 		n, dest := harness.Start(t, options(1, harness.BinaryOfRelease(t, r.version))).Nodes[0], t.TempDir()
-		s := connect(t, n)
 		var done atomic.Bool
 		var numbers atomic.Int64
 		var warm, running sync.WaitGroup
@@ -76,7 +75,7 @@ func TestWriteBackupUnderLoad(t *testing.T) {
 		defer stop()
 		warm.Wait()
 		acknowledged := int(numbers.Load())
-		s.cli("backup create " + dest)
+		runBackup(t, n.Binary, "create", "--allow-plaintext", dest, "--server", n.URL())
 		stop()
 		n.Kill()
 
@@ -94,7 +93,7 @@ func TestWriteBackupUnderLoad(t *testing.T) {
 // restoreLoaded restores a backup with a binary, and starts it on the result.
 func restoreLoaded(t *testing.T, binary, dest string) (restored loadedBackup) {
 	n := harness.New(t, options(1, binary)).Nodes[0]
-	run(t, binary, nil, "backup", "restore", dest, "--data", n.Data)
+	runBackup(t, binary, "restore", "--live", dest, "--data", n.Data)
 	e := openStore(t, n.Data)
 	restored.Index, restored.Hash = stateHash(e)
 	if err := e.Close(); err != nil {

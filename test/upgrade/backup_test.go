@@ -27,7 +27,7 @@ func TestBackupHoldsAllState(t *testing.T) {
 	for _, d := range datasets {
 		d.record(s)
 	}
-	id := decode[struct{ ID string }](t, s.cli("backup create -o json "+dest)).ID
+	id := decode[struct{ ID string }](t, s.cli("backup create --allow-plaintext -o json "+dest)).ID
 	s.close()
 	original.Kill()
 	for command, want := range map[string]string{"list": id, "verify": "verified 1 backup", "prune": "leaving 1 backup"} {
@@ -38,7 +38,7 @@ func TestBackupHoldsAllState(t *testing.T) {
 
 	c := harness.New(t, options(2, binary))
 	n1, n2 := c.Nodes[0], c.Nodes[1]
-	run(t, binary, nil, "backup", "restore", dest, "--data", n1.Data)
+	run(t, binary, nil, "backup", "restore", "--live", dest, "--data", n1.Data)
 	n1.StartWith()
 	n1.WaitReady()
 	s = connect(t, n1)
@@ -76,7 +76,7 @@ func testBackupRestores(t *testing.T, r release) {
 	}
 	c := harness.New(t, options(1, binary))
 	n := c.Nodes[0]
-	run(t, binary, nil, "backup", "restore", dest, "--data", n.Data)
+	run(t, binary, nil, "backup", "restore", "--live", dest, "--data", n.Data)
 	n.StartWith()
 	c.WaitInSync(c.Zones()...)
 	s, datasets := connect(t, n), r.datasets(t)

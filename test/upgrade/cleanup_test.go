@@ -68,7 +68,7 @@ func writeCleanupBackup(t *testing.T) {
 	n.WaitReady()
 	s = connect(t, n)
 	beginCleanup(s)
-	s.cli("backup create " + dest)
+	s.cli("backup create --allow-plaintext " + dest)
 	if err := archive(dest, latest.file(cleanupFile)); err != nil {
 		t.Fatal(err)
 	}
@@ -81,7 +81,7 @@ func TestReleasedCleanupContinues(t *testing.T) {
 		if err := extract(r.file(cleanupFile), dest); err != nil {
 			t.Fatal(err)
 		}
-		run(t, n.Binary, nil, "backup", "restore", dest, "--data", n.Data)
+		run(t, n.Binary, nil, "backup", "restore", "--live", dest, "--data", n.Data)
 		e, err := engine.Open(engine.Options{Dir: filepath.Join(n.Data, "engine")})
 		if err != nil {
 			t.Fatal(err)

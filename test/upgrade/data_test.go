@@ -114,7 +114,7 @@ func TestWriteTestdata(t *testing.T) {
 
 	// A backup takes a checkpoint, so it is made from a copy.
 	dest := t.TempDir()
-	connect(t, latest.startOnData(t, n.Binary).Nodes[0]).cli("backup create " + dest)
+	connect(t, latest.startOnData(t, n.Binary).Nodes[0]).cli("backup create --allow-plaintext " + dest)
 	if err := archive(dest, latest.file(backupFile)); err != nil {
 		t.Fatal(err)
 	}

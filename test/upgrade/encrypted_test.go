@@ -42,7 +42,7 @@ func TestReleasedEncryptedBackupRestores(t *testing.T) {
 			t.Errorf("backup verify: %q", out)
 		}
 		n := harness.New(t, options(1, binary)).Nodes[0]
-		run(t, binary, nil, "backup", "restore", dest, "--data", n.Data, "--identity", r.file(identityFile))
+		run(t, binary, nil, "backup", "restore", "--live", dest, "--data", n.Data, "--identity", r.file(identityFile))
 		n.StartWith()
 		n.WaitReady()
 		s := connect(t, n)

@@ -32,14 +32,14 @@ func TestFunctionsSurvive(t *testing.T) {
 	original.Kill()
 	original.Start()
 	check(original)
-	run(t, binary, nil, "backup", "create", dest, "--server", original.URL())
+	run(t, binary, nil, "backup", "create", "--allow-plaintext", dest, "--server", original.URL())
 	original.Stop()
 	original.Start()
 	check(original)
 
 	c := harness.New(t, harness.Options{Nodes: 2})
 	n1, n2 := c.Nodes[0], c.Nodes[1]
-	run(t, binary, nil, "backup", "restore", dest, "--data", n1.Data)
+	run(t, binary, nil, "backup", "restore", "--live", dest, "--data", n1.Data)
 	n1.StartWith()
 	check(n1)
 	n2.StartWith("--join", n1.Peer)

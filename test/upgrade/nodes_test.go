@@ -57,6 +57,15 @@ func startJoining(member *session, n *harness.Node) {
 	n.StartWith("--join", member.node.Peer, "--peer-token", token)
 }
 
+// runBackup runs `tercet backup` of any release, with the flag choice if that has it.
+func runBackup(t *testing.T, binary, command, choice string, args ...string) {
+	t.Helper()
+	if strings.Contains(string(run(t, binary, nil, "backup", command, "--help")), choice) {
+		args = append(args, choice)
+	}
+	run(t, binary, []string{"TERCET_TOKEN=" + adminToken}, append([]string{"backup", command}, args...)...)
+}
+
 // restoreCluster restores the release's backup with a binary, and adds two nodes of that binary. The first node has no
 // log from before the backup, so every node that joins gets a snapshot.
 func (r release) restoreCluster(t *testing.T, binary string) *harness.Cluster {
@@ -69,7 +78,7 @@ func (r release) restoreCluster(t *testing.T, binary string) *harness.Cluster {
 	opts.SlowDisks = true
 	c := harness.New(t, opts)
 	restored := c.Nodes[0]
-	run(t, binary, nil, "backup", "restore", backups, "--data", restored.Data)
+	runBackup(t, binary, "restore", "--live", backups, "--data", restored.Data)
 	restored.StartWith()
 	restored.WaitReady()
 	s := connect(t, restored)

@@ -41,7 +41,7 @@ func TestReleasedRehearsalStaysOne(t *testing.T) {
 			subscribeWithHeader(s, topic, app.URL)
 			s.publish(topic, "m", "Vqs-Delay-Seconds", "3000")
 		}
-		s.cli("backup create " + backups)
+		s.cli("backup create --allow-plaintext " + backups)
 		original.Kill()
 
 		n := harness.New(t, options(1, harness.Binary(t))).Nodes[0]

@@ -36,7 +36,7 @@ func create(t *testing.T, s *Store, day int, contents ...string) error {
 		}
 		head, err := json.Marshal(m)
 		return io.NopCloser(bytes.NewReader(append(append(head, '\n'), chunks...))), err
-	}, backup.CreateOptions{Transfer: noProgress, ReadBack: noProgress})
+	}, backup.CreateOptions{AllowPlaintext: true, Transfer: noProgress, ReadBack: noProgress})
 	return err
 }
 

@@ -312,7 +312,7 @@ func TestRestartAndRestore(t *testing.T) {
 	store, quiet := backup.Dir(t.TempDir()), func(int64, int64) {}
 	created, err := backup.Create(t.Context(), store, func(ctx context.Context, request []byte, recipients string) (io.ReadCloser, error) {
 		return r.Backup(ctx, request, recipients, 0)
-	}, backup.CreateOptions{Transfer: quiet, ReadBack: quiet})
+	}, backup.CreateOptions{AllowPlaintext: true, Transfer: quiet, ReadBack: quiet})
 	r.check(err)
 	r.advance(time.Hour)
 	stop()

@@ -27,7 +27,7 @@ func TestBackupToADirectoryAndRestore(t *testing.T) {
 			ssh q1 systemctl start tercet-backup
 			for i in 1 2 3; do ssh q$i 'systemctl stop tercet.service; rm -r /var/lib/tercet'; done
 			scp prod/backup.key q1:
-			ssh q1 "tercet backup restore /var/lib/nfs --identity backup.key --data /var/lib/tercet
+			ssh q1 "tercet backup restore --live /var/lib/nfs --identity backup.key --data /var/lib/tercet
 				chown -R tercet: /var/lib/tercet; systemctl start --no-block tercet.service"`)
 		s.await("tercet topic list --context prod", "kept")
 		s.run(`ssh q3 'chown -R root /var/lib/nfs; rm /etc/tercet/backup.env'

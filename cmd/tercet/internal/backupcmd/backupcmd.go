@@ -38,11 +38,12 @@ func Command(shared *cli.App) *cobra.Command {
 		Long: `DEST is a directory or s3://BUCKET/PREFIX. It holds any number of backups, which share their unchanged data.
 S3 credentials and the region come from the usual AWS variables and files.
 
-A backup contains every message and the cluster's secrets. Encrypt it with --encrypt-to, or protect it like a data directory.`,
+A backup contains every message and the cluster's secrets. Encrypt it with --encrypt-to, or pass --allow-plaintext and
+protect it like a data directory.`,
 		Example: cli.Examples(`
-			tercet backup create /mnt/backups/tercet
+			tercet backup create /mnt/backups/tercet --encrypt-to "$(age-keygen -y backup.key)"
 			tercet backup list s3://acme-backups/tercet
-			tercet backup restore /mnt/backups/tercet --data /var/lib/tercet`),
+			tercet backup restore /mnt/backups/tercet --data /var/lib/tercet --identity backup.key --live`),
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
@@ -138,7 +139,7 @@ func (a *app) list() *cobra.Command {
 		RunE: a.withStore(func(ctx context.Context, s backup.Store) error {
 			all, unreadable := backup.List(ctx, s)
 			if len(all) == 0 && unreadable == nil {
-				a.Note("no backups in %s; take one with: tercet backup create DEST", s.Path(""))
+				a.Note("no backups in %s; take one with: tercet backup create DEST --encrypt-to KEY", s.Path(""))
 			}
 			rows := [][]string{{"ID", "SIZE", "NODE", "CLUSTER", "VERSION", "ENCRYPTED"}}
 			setOf := make(map[string]string)
@@ -298,33 +299,30 @@ else all of them, and exits with 4.`,
 	return cmd
 }
 
-const (
-	resumesNote = "WARNING: once started, the node resumes the backup's schedules and pushes to its real endpoints, " +
-		"which get again what they have handled since. For a test, restore with --rehearsal instead"
-	rehearsalNote = "this is a rehearsal: the node pushes nothing until you start it with --rehearsal-url URL, " +
-		"and apply your manifest with that URL. Its admin token is rehearsal.token in the data directory; see docs/backup.md"
-)
+const rehearsalNote = "this is a rehearsal: the node pushes nothing until you start it with --rehearsal-url URL, " +
+	"and apply your manifest with that URL. Its admin token is rehearsal.token in the data directory; see docs/backup.md"
 
 func (a *app) restore() *cobra.Command {
 	var id, data, node string
 	var cell int
-	var rehearsal bool
+	var live, rehearsal bool
 	var identity identityFiles
 	cmd := &cobra.Command{
-		Use:   "restore DEST --data DIR",
+		Use:   "restore DEST --data DIR --live|--rehearsal",
 		Short: "Create the data directory of a new cluster from a backup",
 		Long: `Writes a data directory that 'tercet server' starts as a new single-node cluster, which other nodes can then join.
-DIR must be empty or absent. The new cluster resumes the backup's push subscriptions and schedules as soon as it starts.
+DIR must be empty or absent.
 
+With --live, the new cluster replaces the original: it resumes the backup's push subscriptions and schedules as soon as it starts.
 With --rehearsal, the node stays alone, contacts no region, and pushes only to endpoints under its --rehearsal-url.
 
 Cells are restored one at a time, with --cell. Add each again afterwards with 'tercet cell add', the first cell first.`,
 		Example: cli.Examples(`
-			tercet backup restore /mnt/backups/tercet --data /var/lib/tercet
-			tercet backup restore s3://acme-backups/tercet --data /var/lib/tercet --id 20270114T020000.000Z --identity backup.key
-			tercet backup restore /mnt/backups/tercet --data /var/lib/tercet --node-id tercet-0
+			tercet backup restore /mnt/backups/tercet --data /var/lib/tercet --live
+			tercet backup restore s3://acme-backups/tercet --data /var/lib/tercet --id 20270114T020000.000Z --identity backup.key --live
+			tercet backup restore /mnt/backups/tercet --data /var/lib/tercet --node-id tercet-0 --live
 			tercet backup restore /mnt/backups/tercet --data rehearsal --rehearsal
-			tercet backup restore /mnt/backups/tercet --data /var/lib/tercet --cell 2`),
+			tercet backup restore /mnt/backups/tercet --data /var/lib/tercet --cell 2 --live`),
 		Args: cobra.ExactArgs(1),
 		PreRunE: func(cmd *cobra.Command, _ []string) error {
 			if !cmd.Flags().Changed("cell") {
@@ -337,6 +335,10 @@ Cells are restored one at a time, with --cell. Add each again afterwards with 't
 		RunE: a.withStore(func(ctx context.Context, s backup.Store) error {
 			if data == "" {
 				return cli.Usage(errors.New("--data is required"))
+			}
+			if live == rehearsal {
+				return cli.Usage(errors.New("pass either --live or --rehearsal\n" +
+					"hint: --live replaces a cluster that is gone, and runs its schedules and pushes to its endpoints; --rehearsal makes a copy for tests, which does not"))
 			}
 			identities, err := identity.read()
 			if err != nil {
@@ -352,9 +354,9 @@ Cells are restored one at a time, with --cell. Add each again afterwards with 't
 			if err != nil {
 				return err
 			}
-			restore, note := backup.Restore, resumesNote
+			restore := backup.Restore
 			if rehearsal {
-				restore, note = backup.RestoreRehearsal, rehearsalNote
+				restore = backup.RestoreRehearsal
 			}
 			bar := newBar(a.App, "restoring")
 			cluster, err := restore(ctx, s, m, data, node, bar.update)
@@ -362,7 +364,9 @@ Cells are restored one at a time, with --cell. Add each again afterwards with 't
 			if err != nil {
 				return err
 			}
-			a.Note("%s", note)
+			if rehearsal {
+				a.Note("%s", rehearsalNote)
+			}
 			out := map[string]any{"id": m.ID(), "node": node, "clusterId": cluster}
 			if m.Cell != nil {
 				out["cell"] = *m.Cell
@@ -375,6 +379,7 @@ Cells are restored one at a time, with --cell. Add each again afterwards with 't
 	cmd.Flags().StringVar(&data, "data", "", "new data `directory` (required)")
 	cmd.Flags().StringVar(&id, "id", "", "`ID` of the backup or backup set (default: the newest backup, if all are of one cluster)")
 	cmd.Flags().IntVar(&cell, "cell", 0, "`number` of the cell to restore, if DEST holds backups of cells")
+	cmd.Flags().BoolVar(&live, "live", false, "replace a cluster that is gone, and resume its pushes and schedules")
 	cmd.Flags().BoolVar(&rehearsal, "rehearsal", false, "make a copy for tests, which does not push to production")
 	cmd.Flags().StringVar(&node, "node-id", "n1", "`ID` of the new cluster's first node")
 	identity.register(cmd)

@@ -29,15 +29,16 @@ func (a *app) create() *cobra.Command {
 Only data that DEST lacks is transferred, so use the same node each time. An interrupted backup is never listed, and the next
 one reuses what it copied. Needs the admin scope.
 
+The first backup in DEST needs --encrypt-to or --allow-plaintext, and so does every backup after an encrypted one.
+
 The node checks its data first, and the command exits with 4 if that is damaged. Data that the backup reuses from DEST is read
 back, and transferred again if it is damaged.
 
 With cells, it backs up each cell from that cell's own nodes, and then writes a backup set that lists these backups.`,
 		Example: cli.Examples(`
-			tercet backup create /mnt/backups/tercet
 			tercet backup create /mnt/backups/tercet --encrypt-to "$(age-keygen -y backup.key)"
-			tercet backup create s3://acme-backups/tercet --server https://n3.example.com:7300 --token-file admin.token
-			tercet backup create s3://backups/tercet --s3-endpoint http://127.0.0.1:8333 --rate 200MiB`),
+			tercet backup create s3://acme-backups/tercet --encrypt-to "$RECIPIENT" --server https://n3.example.com:7300 --token-file admin.token
+			tercet backup create s3://backups/tercet --allow-plaintext --s3-endpoint http://127.0.0.1:8333 --rate 200MiB`),
 		Args: cobra.ExactArgs(1),
 		PreRunE: func(*cobra.Command, []string) (err error) {
 			if recent < 0 {
@@ -64,7 +65,7 @@ With cells, it backs up each cell from that cell's own nodes, and then writes a 
 	cmd.Flags().Var(&rate, "rate", "bytes per second that the node reads at most, and less while its fsyncs are slow; 0 is no limit")
 	// Unlike a string slice, an array keeps an empty value, so an unset shell variable is an error and not a plaintext backup.
 	cmd.Flags().StringArrayVar(&recipients, "encrypt-to", nil, "age public `key` to encrypt the backup to; repeat it for several")
-	cmd.Flags().BoolVar(&o.AllowPlaintext, "allow-plaintext", false, "write an unencrypted backup although the previous one is encrypted")
+	cmd.Flags().BoolVar(&o.AllowPlaintext, "allow-plaintext", false, "write an unencrypted backup although it is the first in DEST, or the previous one is encrypted")
 	cmd.Flags().BoolVar(&o.SkipReadBack, "skip-read-back", false, "check only the size of the data that is reused from DEST")
 	cmd.Flags().Var(&recent, "skip-if-recent", "wait until DEST is not in use, and do nothing if it has a younger backup of this cluster; for timers on several hosts")
 	return cmd

@@ -87,7 +87,7 @@ func (c *Control) SetDraining(ctx context.Context, cell route.Cell, draining boo
 // must be unreachable instead, and what it holds is given up.
 func (c *Control) Remove(ctx context.Context, cell route.Cell, lost bool) error {
 	if cell == route.Root {
-		return refuse("if it is lost, restore it: tercet backup restore DEST --cell 0", "the first cell cannot be removed")
+		return refuse("if it is lost, restore it: tercet backup restore DEST --cell 0 --live", "the first cell cannot be removed")
 	}
 	if m := c.net.View().Member(cell); lost && m != nil && c.net.Runs(ctx, m) {
 		return refuse(c.drainHint(cell)+"; to give up its messages, stop all its nodes",
