@@ -14,7 +14,7 @@ spec:
       authenticationRef: {name: tercet-monitor}
       metadata:
         # KEDA runs in another namespace, so the host names Tercet's.
-        url: http://tercet.default.svc:7300/v1/topics/orders/groups/workers?rates=false
+        url: https://tercet.default.svc:7300/v1/topics/orders/groups/workers?rates=false
         # Ready, in flight and waiting for a retry; without delayed messages and dead letters.
         valueLocation: depth
         # Messages per worker.
@@ -28,3 +28,4 @@ metadata:
 spec:
   secretTargetRef:
     - {parameter: token, name: tercet-monitor, key: token}
+    - {parameter: ca, name: tercet-monitor, key: ca}

@@ -32,7 +32,7 @@ func TestContainersOnKubernetes(t *testing.T) {
 }
 
 func testUpgrade(t *testing.T, r *release) {
-	r.install("image=" + releasedImage)
+	r.install("tls=false,image=" + releasedImage)
 	load := startLoad(r)
 	wantImage := func(want string) {
 		t.Helper()
@@ -41,13 +41,15 @@ func testUpgrade(t *testing.T, r *release) {
 	}
 	r.helm(upgrade + "image=" + image)
 	wantImage(image)
+	_, err := try(nil, words("helm "+upgrade+"backup.schedule=@daily,backup.existingSecret=b,backup.existingClaim=b --dry-run=server -n", r.namespace)...)
+	wantText(t, err, "set backup.encryptTo")
 	r.helm("rollback tercet")
 	wantImage(releasedImage)
 	load.verify()
 }
 
 func testReplacedVolume(t *testing.T, r *release) {
-	r.install("valkey=true")
+	r.install("tls=false,valkey=true")
 	load := startLoad(r)
 	r.helm(upgrade + "bootstrap=false")
 	r.kubectl("patch secret tercet -p", `{"data": {"peer-token": null}}`)

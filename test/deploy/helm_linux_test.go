@@ -4,6 +4,7 @@ package deploy
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"path/filepath"
 	"slices"
@@ -66,7 +67,7 @@ const backupJob = "CronJob/prod-tercet-backup"
 func renderAll(t *testing.T, values string) map[string]manifest {
 	t.Helper()
 	env := []string{"KUBECONFIG=" + filepath.Join(t.TempDir(), "none")}
-	args := []string{"deploy/helm/tercet", "--kube-version=1.30.0", "--set=image=tercet:test,existingSecret=tercet," + values}
+	args := []string{"deploy/helm/tercet", "--kube-version=1.30.0", "--set=image=tercet:test,existingSecret=tercet,tls=true," + values}
 	run(t, env, append([]string{"helm", "lint", "--strict"}, args...)...)
 	documents := yaml.NewDecoder(strings.NewReader(run(t, env, append([]string{"helm", "template", "--namespace=queue", "prod"}, args...)...)))
 	all := map[string]manifest{}
@@ -111,7 +112,7 @@ func render(t *testing.T, values string) manifest {
 func TestHelmJobsRunWhenPodsAreNotReadyAndEnd(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
-	const values = "addCells.existingSecret=admin,backup.schedule=@daily,backup.existingSecret=b,backup.existingClaim=b,"
+	const values = "addCells.existingSecret=admin,backup.schedule=@daily,backup.existingSecret=b,backup.existingClaim=b,backup.encryptTo={age1key},"
 	all := renderAll(t, values+"cells=2")
 	if seconds := all[backupJob].Spec.JobTemplate.Spec.Deadline; seconds <= 0 || seconds >= 24*3600 {
 		t.Errorf("a stuck backup pod blocks the next day's: the deadline is %d s", seconds)
@@ -139,8 +140,32 @@ func TestHelmOptionsRender(t *testing.T) {
 	if args := set.Spec.Template.Spec.Containers[0].Args; !slices.Contains(args, "--durability=all") {
 		t.Errorf("extraArgs are not in %v", args)
 	}
-	all := renderAll(t, "backup.schedule=@daily,backup.existingSecret=backup,backup.destination=s3://bucket/tercet,backup.serviceAccountName=backup")
+	all := renderAll(t, "backup.schedule=@daily,backup.existingSecret=backup,backup.destination=s3://bucket/tercet,backup.serviceAccountName=backup,backup.encryptTo={age1key}")
 	if args := all[backupJob].Spec.JobTemplate.Spec.Template.Spec.InitContainers[0].Args; !slices.Contains(args, "s3://bucket/tercet") {
 		t.Errorf("the destination is not in %v", args)
+	}
+}
+
+func TestHelmNeedsAChoiceForClearText(t *testing.T) {
+	testenv.Integration(t)
+	t.Parallel()
+	const backup = "backup.schedule=@daily,backup.existingSecret=b,backup.existingClaim=b"
+	const secure, plain = "scheme: HTTPS}", "scheme: HTTP}"
+	for args, want := range map[string]string{
+		"":                         "set tls=true",
+		"--set tls=true":           secure,
+		"--set tls=false":          plain,
+		"--is-upgrade":             plain,
+		"--set bootstrap=false":    plain, // as Argo CD renders an existing installation
+		"--set tls=true," + backup: "set backup.encryptTo",
+		"--set tls=true,backup.encryptTo={age1key}," + backup:           "--encrypt-to=age1key",
+		"--set tls=true,backup.extraArgs={--allow-plaintext}," + backup: "kind: CronJob",
+		"--is-upgrade --set " + backup:                                  "kind: CronJob",
+	} {
+		out, err := try([]string{"KUBECONFIG=" + filepath.Join(t.TempDir(), "none")},
+			words("helm template prod deploy/helm/tercet --kube-version=1.30.0 --set image=tercet:test,existingSecret=tercet "+args)...)
+		if refused := strings.HasPrefix(want, "set "); refused != (err != nil) || !strings.Contains(fmt.Sprint(out, err), want) {
+			t.Errorf("%q: %v, want %q", args, err, want)
+		}
 	}
 }

@@ -36,8 +36,9 @@ repair: true
 # More arguments of `tercet server`, such as --durability=all.
 extraArgs: []
 
-# Serve HTTPS, and TLS on the Valkey port, with the Secret's keys tls.crt and tls.key.
-tls: false
+# Required for a new installation. true serves HTTPS, and TLS on the Valkey port, with the Secret's keys tls.crt and tls.key.
+# false sends tokens and messages in clear text, which suits a service mesh that encrypts.
+tls: null
 
 # Open the Valkey port, in the first cell only. It rejects remote clients until the default user has a password or is off.
 valkey: false
@@ -63,7 +64,7 @@ backup:
   existingSecret: ""
   # The service account, for S3 access through workload identity.
   serviceAccountName: ""
-  # age public keys. Empty leaves the backups unencrypted.
+  # age public keys. Required, unless extraArgs has --allow-plaintext.
   encryptTo: []
   keep: 7
   # A run that takes longer is ended, so that the next can start. Keep it below the schedule's interval.

@@ -8,6 +8,15 @@
 {{ include "tercet.name" . }}-peers.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end -}}
 
+{{- define "tercet.scheme" -}}
+{{ if .Values.tls }}https{{ else }}http{{ end }}
+{{- end -}}
+
+{{/* "true" for a new installation. Under helm template and Argo CD every release is an install, and only bootstrap tells. */}}
+{{- define "tercet.new" -}}
+{{ if and .Release.IsInstall .Values.bootstrap }}true{{ end }}
+{{- end -}}
+
 {{- define "tercet.selector" -}}
 app.kubernetes.io/name: tercet
 app.kubernetes.io/instance: {{ .Release.Name | quote }}

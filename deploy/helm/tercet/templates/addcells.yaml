@@ -5,7 +5,7 @@
 {{- range $set := list (first $sets) (index $sets (index . 1)) }}
   {{- $pods := list }}
   {{- range until 3 }}
-    {{- $pods = append $pods (printf "%s://%s-%d.%s:7300" (ternary "https" "http" $.Values.tls) $set . (include "tercet.domain" $)) }}
+    {{- $pods = append $pods (printf "%s://%s-%d.%s:7300" (include "tercet.scheme" $) $set . (include "tercet.domain" $)) }}
   {{- end }}
   {{- $urls = append $urls (join "," $pods) }}
 {{- end -}}

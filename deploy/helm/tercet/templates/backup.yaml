@@ -27,18 +27,24 @@ volumeMounts:
   {{- fail "set backup.destination to s3://BUCKET/PREFIX, or set backup.existingClaim, which is mounted at /backup/" }}
 {{- end }}
 {{- $_ := required "set backup.existingSecret to a Secret with the key TERCET_TOKEN" $backup.existingSecret }}
+{{- /* A CronJob's name has at most 52 characters. */}}
+{{- $job := printf "%s-backup" ($name | trunc 45 | trimSuffix "-") }}
+{{- /* The command refuses as well, but not before the first night. lookup finds nothing without a cluster. */}}
+{{- $added := and (lookup "apps/v1" "StatefulSet" .Release.Namespace $name) (not (lookup "batch/v1" "CronJob" .Release.Namespace $job)) }}
+{{- if and (or $added (include "tercet.new" .)) (not $backup.encryptTo) (not (has "--allow-plaintext" ($backup.extraArgs | default list))) }}
+  {{- fail "set backup.encryptTo to a public key from age-keygen; or add --allow-plaintext to backup.extraArgs to store every message and secret in clear text" }}
+{{- end }}
 {{- /* Always the same pod first, because backups of different nodes share little data. */}}
 {{- $servers := list }}
 {{- range $set := include "tercet.sets" . | fromJsonArray }}
   {{- range list 2 1 0 }}
-    {{- $servers = append $servers (printf "%s://%s-%d.%s:7300" (ternary "https" "http" $.Values.tls) $set . (include "tercet.domain" $)) }}
+    {{- $servers = append $servers (printf "%s://%s-%d.%s:7300" (include "tercet.scheme" $) $set . (include "tercet.domain" $)) }}
   {{- end }}
 {{- end }}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
-  # A CronJob's name has at most 52 characters.
-  name: {{ $name | trunc 45 | trimSuffix "-" }}-backup
+  name: {{ $job }}
   labels: {{- include "tercet.labels" . | nindent 4 }}
 spec:
   schedule: {{ $backup.schedule | quote }}

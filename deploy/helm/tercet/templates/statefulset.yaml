@@ -1,3 +1,6 @@
+{{- if and (include "tercet.new" .) (not (kindIs "bool" .Values.tls)) }}
+  {{- fail "set tls=true, with tls.crt and tls.key in the Secret; or set tls=false to send tokens and messages in clear text" }}
+{{- end }}
 {{- $sets := include "tercet.sets" . | fromJsonArray }}
 {{- range dig "items" list (lookup "apps/v1" "StatefulSet" .Release.Namespace "") }}
   {{- $labels := dig "spec" "selector" "matchLabels" dict . }}
@@ -28,7 +31,7 @@
     {{- fail (printf "%s is a new cell: add %d to bootstrapCells, and a founding token to the Secret as peer-token-cell%d" $name $cell $cell) }}
   {{- end }}
 {{- end }}
-{{- $scheme := ternary "HTTPS" "HTTP" .Values.tls }}
+{{- $scheme := include "tercet.scheme" . | upper }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
