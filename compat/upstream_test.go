@@ -555,6 +555,14 @@ func TestPassThroughUser(t *testing.T) {
 	c.want("SUBSCRIBE other", channel)
 	c.want("PSUBSCRIBE *", channel)
 	c.want("SUBSCRIBE alerts:1", "*3|$9|subscribe|$8|alerts:1|:1")
+
+	const denied = "-NOPERM User script has no permissions to run the 'eval' command"
+	for rules, want := range map[string]string{"&* +@all": ":1", "&alerts:* +@all": denied, "&* +@all -flushall": denied, "&* +eval +auth": denied} {
+		dial(t, addr).want("ACL SETUSER script reset on >pw ~* "+rules, "+OK")
+		c := dial(t, addr)
+		c.want("AUTH script pw", "+OK")
+		c.want("EVAL return(1) 1 own:l", want)
+	}
 }
 
 func TestPassThroughRevocation(t *testing.T) {

@@ -471,6 +471,12 @@ func (s *selector) channel(name string, literal bool) bool {
 // AllKeys reports whether the user has access to every key. Commands that act on the whole keyspace require that.
 func (u *User) AllKeys() bool { return u.selectors[0].allKeys }
 
+// Unrestricted reports whether the user has every key, channel and command.
+func (u *User) Unrestricted() bool {
+	s := &u.selectors[0]
+	return s.allKeys && s.allChannels && s.future && !slices.ContainsFunc(s.rules, func(rule string) bool { return rule[0] == '-' })
+}
+
 // MayRead reports whether the user may read the key. SCAN and KEYS list only such keys.
 func (u *User) MayRead(key string) bool {
 	for i := range u.selectors {

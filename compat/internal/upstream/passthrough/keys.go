@@ -70,8 +70,8 @@ func (c *Client) upstreamPermission(spec *command.Spec, name string, args [][]by
 			verdict, object = acl.DeniedKey, c.keyUses[i].Index
 		}
 	}
-	// The upstream runs a script as Tercet's own user there, so the script could use keys that it does not declare.
-	if verdict == acl.Allowed && !c.request.User.AllKeys() && runsScript(name) {
+	// The upstream runs a script as Tercet's own user there, so the script could use any key, channel or command.
+	if verdict == acl.Allowed && runsScript(name) && !c.request.User.Unrestricted() {
 		verdict = acl.DeniedCommand
 	}
 	if verdict == acl.Allowed {
