@@ -22,6 +22,8 @@ const (
 // A locator follows a primary through failovers, by asking sentinels or the nodes of a cluster.
 type locator struct {
 	login bench.Login
+	// given are the sources that the user has named.
+	given []string
 	// ask returns the primary and then its replicas, and further servers that can be asked.
 	ask func(context.Context, *bench.Commander) (members, sources []string, err error)
 
@@ -39,6 +41,13 @@ func (l *locator) Primary(ctx context.Context) (string, error) {
 		return "", err
 	}
 	return members[0], nil
+}
+
+// isPrimary goes by the last answer.
+func (l *locator) isPrimary(addr string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.members != nil && l.members[0] == addr
 }
 
 // locate returns the primary and then its replicas. While no source answers, the last answer holds.
@@ -72,7 +81,7 @@ func (l *locator) askAll(ctx context.Context) ([]string, error) {
 	answers := make(chan answer, len(l.sources))
 	for _, addr := range l.sources {
 		asking.Go(func() {
-			c := commander(addr, l.login)
+			c := commander(addr, loginFor(addr, l.login, l.given))
 			defer c.Close()
 			members, sources, err := l.ask(ctx, c)
 			answers <- answer{members, sources, commandError(addr, l.login, err)}
@@ -97,7 +106,7 @@ func union(a, b []string) []string {
 
 // clusterLocator follows the shard that has a key.
 func clusterLocator(nodes []string, login bench.Login, key string) *locator {
-	return &locator{login: login, sources: nodes, ask: func(ctx context.Context, c *bench.Commander) ([]string, []string, error) {
+	return &locator{login: login, given: nodes, sources: nodes, ask: func(ctx context.Context, c *bench.Commander) ([]string, []string, error) {
 		shard, err := c.Shard(ctx, key)
 		return shard, shard, err
 	}}
@@ -105,7 +114,7 @@ func clusterLocator(nodes []string, login bench.Login, key string) *locator {
 
 // sentinelLocator follows the primary that the sentinels know by a name.
 func sentinelLocator(sentinels []string, login bench.Login, name string) *locator {
-	return &locator{login: login, sources: sentinels, ask: func(ctx context.Context, c *bench.Commander) ([]string, []string, error) {
+	return &locator{login: login, given: sentinels, sources: sentinels, ask: func(ctx context.Context, c *bench.Commander) ([]string, []string, error) {
 		primary, err := c.Do(ctx, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", name)
 		if err != nil {
 			return nil, nil, err

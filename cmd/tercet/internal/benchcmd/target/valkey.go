@@ -57,13 +57,21 @@ func command(ctx context.Context, addr string, login bench.Login, args ...string
 	return reply, commandError(addr, login, err)
 }
 
-// loginAt returns the login for a server. A replica can announce any address to its primary, so such an address gets the
-// password only behind a verified certificate.
-func (v *Valkey) loginAt(addr string) bench.Login {
-	if v.UsesTLS() || !slices.Contains(v.info.replicas(), addr) || slices.Contains(v.members, addr) {
-		return v.login
+// loginFor returns the login for a server. Replicas, sentinels and the nodes of a cluster can announce any address, so one that is
+// not trusted gets the password only behind a verified certificate.
+func loginFor(addr string, login bench.Login, trusted []string) bench.Login {
+	if login.TLS != nil || slices.Contains(trusted, addr) {
+		return login
 	}
 	return bench.Login{}
+}
+
+// loginAt trusts the user's addresses and the current primary.
+func (v *Valkey) loginAt(addr string) bench.Login {
+	if v.locator != nil && v.locator.isPrimary(addr) {
+		return v.login
+	}
+	return loginFor(addr, v.login, v.addrs)
 }
 
 func (v *Valkey) readInfo(ctx context.Context, addr string) (info, error) {
