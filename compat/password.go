@@ -8,6 +8,8 @@ import (
 
 	"tercet.dev/tercet/compat/internal/access/acl"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft"
 )
 
 // SetDefaultPassword replaces the passwords of the replicated user default, as Valkey's requirepass does. An empty password is none.
@@ -24,6 +26,16 @@ func SetDefaultPassword(ctx context.Context, b UserDocuments, password string) e
 		}
 		return u.Set("resetpass", rule)
 	})
+	return err
+}
+
+// CloseDefaultUser turns the replicated user default off, unless it has been stored before.
+func CloseDefaultUser(ctx context.Context, b UserDocuments) error {
+	doc := proto.Document{Table: usersTable, Key: acl.DefaultName, Value: []byte(acl.NewUser(acl.DefaultName).Rules()), IfAbsent: true}
+	reply, err := b.Propose(ctx, raft.Proposal{Command: doc.AppendTo(nil)})
+	if err == nil && reply.Code != errs.OK && reply.Code != errs.Conflict {
+		return errs.Of(reply.Code)
+	}
 	return err
 }
 

@@ -268,11 +268,16 @@ func (n *Node) enterCluster(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		n.founder = true
 		return n.replica.Bootstrap(config)
 	default:
+		n.founder = true
 		return n.bootstrapAlone(ctx)
 	}
 }
+
+// Founder reports whether this start of the node has bootstrapped its cluster.
+func (n *Node) Founder() bool { return n.founder }
 
 // configurationOf builds the bootstrap configuration from the peers' identities, sorted by name so that it is identical on all peers.
 func (n *Node) configurationOf(view map[string]proto.NodeID) hraft.Configuration {

@@ -113,6 +113,8 @@ type Node struct {
 	// source serves the replica's snapshot to nodes that rebuild their store. repairing is set if this node was started only for a repair.
 	source    rebuild.Source
 	repairing bool
+	// founder is set before Start returns.
+	founder bool
 	// leaving is set while the node is about to stop because of damage (see stopIfSpare).
 	leaving atomic.Bool
 	// evidence holds the results of the comparisons with the other replicas.

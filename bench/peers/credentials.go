@@ -36,12 +36,12 @@ func newCredentials(dir string) (c credentials, err error) {
 	return c, writeFile(dir, "auth.yaml", fmt.Sprintf(config, sha256.Sum256([]byte(c.token))))
 }
 
-// tercetArguments returns the flags that secure all three ports of a node.
+// tercetArguments returns the flags that secure all three ports of a node. With --insecure, its Valkey port needs no login, like Valkey's here.
 func (c credentials) tercetArguments() []string {
 	if c.tls == nil {
 		return nil
 	}
-	return append(c.certificate.NodeArguments(), "--config", c.config)
+	return append(c.certificate.NodeArguments(), "--config", c.config, "--insecure")
 }
 
 // valkeyArguments returns the flags that make Valkey listen on a port, and secure its clients and its replication.

@@ -170,6 +170,7 @@ func (n *Node) start(ctx context.Context) error {
 	if err := n.serveHTTP(httpListeners); err != nil {
 		return err
 	}
+	c.Valkey.closeDefault = n.Raft.Founder() && c.bypassesTokens()
 	if err := c.Valkey.storeSettings(ctx, n.valkeyBackend()); err != nil {
 		return err
 	}

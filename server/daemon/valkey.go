@@ -57,6 +57,8 @@ type ValkeyConfig struct {
 
 	// reserveOutboxes is set on a node that has neighbouring regions.
 	reserveOutboxes bool
+	// closeDefault turns the user default off before the port serves.
+	closeDefault bool
 	// connections is the connection limit.
 	connections int
 }
@@ -114,6 +116,12 @@ func (o *ValkeyConfig) advertised() string {
 // entry of any size has to fit in.
 func valkeyMemory(budget int64) int64 { return min(max(budget/4, 64<<20), 256<<20) }
 
+// bypassesTokens reports whether the Valkey port of a new cluster would serve without a login what HTTP serves only with a token.
+func (o *Config) bypassesTokens() bool {
+	v := &o.Valkey
+	return v.Addr != "" && v.ACL == "" && v.Password == nil && !o.Insecure && o.Security.Authenticated() && !o.Security.certified()
+}
+
 // storeSettings waits for a leader, and stores Password and KeyEvents.
 func (o *ValkeyConfig) storeSettings(ctx context.Context, node valkeyBackend) error {
 	return untilLeader(ctx, func() error {
@@ -143,6 +151,9 @@ func (o *ValkeyConfig) storePassword(ctx context.Context, users compat.UserDocum
 				"hint: to remove the password, start once with TERCET_INSECURE=true")}
 		}
 		return err
+	}
+	if o.closeDefault {
+		return compat.CloseDefaultUser(ctx, users)
 	}
 	if o.Password == nil {
 		return nil

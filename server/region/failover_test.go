@@ -263,7 +263,7 @@ func TestOutboxNamesAreReservedOnlyWithNeighbours(t *testing.T) {
 	alone, neighbour := newSite(t, "cle1"), newSite(t, "cle1")
 	neighbour.cfg.Failover.URLs = []string{"iad1=http://" + harness.FreeAddr(t)}
 	for _, s := range []*site{alone, neighbour} {
-		s.cfg.Valkey.Addr = harness.FreeAddr(t)
+		s.cfg.Valkey.Addr, s.cfg.Insecure = harness.FreeAddr(t), true // the port needs no login
 		s.setTokens("reader=receive")
 	}
 	startAll(alone, neighbour)

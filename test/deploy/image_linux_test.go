@@ -141,7 +141,7 @@ func testImageWithTokens(t *testing.T) {
 	await(t, "from-file", docker+"exec -e TERCET_TOKEN="+adminToken+" secure tercet cluster status")
 	_, err := try(nil, words(docker+"exec secure tercet send orders x")...)
 	wantText(t, err, "token")
-	wantText(t, valkey(t, "GET", "key"), "DENIED")
+	wantText(t, valkey(t, "GET", "key"), "NOAUTH")
 }
 
 func testCompose(t *testing.T) {

@@ -1,10 +1,13 @@
 package e2e
 
 import (
+	"crypto/sha256"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testing/resptest"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/test/harness"
 )
@@ -50,4 +53,27 @@ func TestFirstTokenNeedsEveryValkeyPortClosed(t *testing.T) {
 	other.Stop()
 	c.WaitInSync(asked.Zone, c.Nodes[2].Zone)
 	run(0, create...)
+}
+
+//tier:processes
+func TestConfiguredTokenClosesOnlyANewClustersValkeyPorts(t *testing.T) {
+	testenv.Integration(t)
+	t.Parallel()
+	const token = "configured-token-0123456789"
+	args := []string{"--config", fileWith(t, fmt.Sprintf("auth: {tokens: [{name: c, sha256: %x, scopes: [admin]}]}", sha256.Sum256([]byte(token))))}
+	expect := func(n *harness.Node, want string) {
+		t.Helper()
+		if r, err := resptest.Dial(t, n.Valkey).Do("TYPE", "orders"); err != nil || !strings.HasPrefix(r.Text, want) {
+			t.Errorf("%s: %q, %v; want %s", n.ID, r.Text, err, want)
+		}
+	}
+	for _, n := range harness.Start(t, harness.Options{Args: args, Token: token}).Nodes {
+		expect(n, "NOAUTH")
+	}
+
+	running := harness.Start(t, harness.Options{Nodes: 1, Token: token}).Nodes[0]
+	running.Stop()
+	running.StartWith(args...)
+	running.WaitReady()
+	expect(running, "none")
 }

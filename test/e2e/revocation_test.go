@@ -165,6 +165,7 @@ func TestPartitionedNodeStopsServingPayloads(t *testing.T) {
 		return a.Body
 	}
 	change("POST /v1/tokens", fmt.Sprintf(`{"name":"s","scopes":["admin","receive"],"sha256":"%x"}`, sha256.Sum256([]byte(stored))))
+	change("PUT /v1/acl/users/default", `{"rules":["on","nopass","~*","+@all"]}`)
 	change("PUT /v1/acl/users/app", `{"rules":["on",">old","~*","+@all"]}`)
 	var sent struct{ MessageID string }
 	if err := json.Unmarshal(change("POST /api/v3/topic/t", `"private"`), &sent); err != nil {

@@ -40,7 +40,7 @@ extraArgs: []
 # false sends tokens and messages in clear text, which suits a service mesh that encrypts.
 tls: null
 
-# Open the Valkey port, in the first cell only. It rejects remote clients until the default user has a password or is off.
+# Open the Valkey port, in the first cell only. Its clients need a user from `tercet user set`.
 valkey: false
 
 storage:

@@ -4,7 +4,7 @@
 import assert from "node:assert/strict";
 import { execSync } from "node:child_process";
 import { after, before, describe, test } from "node:test";
-import { cluster, home, launch, send, useToken } from "./cluster.js";
+import { api, cluster, home, launch, send, useToken } from "./cluster.js";
 
 const errors = [];
 const [host, port] = home.valkey.split(":");
@@ -47,7 +47,7 @@ after(async () => {
 
 describe("a healthy cluster", { skip: Boolean(cluster.slow) }, () => {
   test("the Valkey page has the nodes' addresses, and a command that works", async () => {
-    paste(`${cli} -e ACL SETUSER default '>SECRET'`);
+    await api("PUT", "/v1/acl/users/default", { rules: ["on", ">SECRET", "~*", "&*", "+@all"] });
     await open("valkey");
     const sample = region("Keys").locator("code", { hasText: "--askpass" });
     await sample.waitFor();
