@@ -59,6 +59,7 @@ func TestContainersOnDocker(t *testing.T) {
 		t.Run("standalone", func(t *testing.T) { testImage(t, "", "7300", 1) })
 		t.Run("dev", func(t *testing.T) { testImage(t, "dev", "7301", 3) })
 		t.Run("tokens", testImageWithTokens)
+		t.Run("unused volume", testImageWithUnusedVolume)
 		t.Run("in place of Valkey", testDropIn)
 		t.Run("compose", testCompose)
 	})
@@ -129,6 +130,13 @@ func testImage(t *testing.T, argument, port string, nodes int) {
 	runContainer(t, "renamed", options)
 	wantText(t, valkey(t, "GET", "key"), "kept")
 	wantText(t, command(t, docker+"exec renamed tercet receive orders"), "by-name")
+}
+
+func testImageWithUnusedVolume(t *testing.T) {
+	const options = "-e TERCET_INSECURE=true -v misplaced:/data "
+	wantRefusal(t, options+image, "the volume at /data is not used")
+	runContainer(t, "confirmed", "-e TERCET_DATA=/var/lib/tercet/data "+options+image)
+	await(t, "", docker+"exec confirmed tercet send orders x")
 }
 
 const adminToken = "container-test-admin-token-0123456789"

@@ -21,9 +21,6 @@ import (
 	"tercet.dev/tercet/server/daemon"
 )
 
-// valkeyVolume is where Valkey's image keeps its data.
-const valkeyVolume = containernode.Volume
-
 // dropInOptions are the settings of a node that runs in place of valkey-server.
 type dropInOptions struct {
 	serverOptions

@@ -2,13 +2,15 @@ package servercmd
 
 import (
 	"errors"
-	"os"
+	"fmt"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/cmd/tercet/internal/container/dropin"
 	"tercet.dev/tercet/cmd/tercet/internal/container/image"
+	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/daemon"
 )
@@ -32,8 +34,13 @@ host name, FLUSHALL, and pushes to private networks.`
 			return cli.Usage(errors.New("no authentication is configured\nhint: " + image.InsecureHint +
 				"\nhint: otherwise mount a configuration file with tokens under auth, and set TERCET_CONFIG to its path"))
 		}
-		if _, err := os.Stat(valkeyVolume); err == nil && !cmd.Flags().Changed("data") {
-			a.Note("warning: the volume at %s is not used\nhint: mount it at %s, or build the image with --target valkey", valkeyVolume, image.Volume)
+		if unused := dropin.ReadMounts().Unused(standaloneData); unused != "" && !cmd.Flags().Changed("data") {
+			loss := fmt.Errorf("the data in %s is lost with this container, because the volume at %s is not used\n"+
+				"hint: mount it at %s; if it is for something else, set TERCET_DATA=%[1]s", standaloneData, unused, image.Volume)
+			if !raft.Belongs(standaloneData) {
+				return cli.WithExit(cli.ExitPrecondition, loss)
+			}
+			a.Note("warning: %v", loss)
 		}
 		return setDefaults(cmd.Flags(), imageDefaults(o.Insecure))
 	}

@@ -1,11 +1,14 @@
 package dropin
 
 import (
+	"cmp"
 	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
+
+	"tercet.dev/tercet/cmd/tercet/internal/container/containernode"
 )
 
 // mount is a line of proc_pid_mountinfo(5).
@@ -66,6 +69,18 @@ func (m Mounts) other() []string {
 		holder := m.holding(point)
 		return holder.point != point || holder.readOnly
 	})
+}
+
+// Unused returns a volume that seems meant for a data directory, if that will not outlast the container. Otherwise it returns "".
+func (m Mounts) Unused(data string) string {
+	if !m.holding(data).temporary() {
+		return ""
+	}
+	unused := append(m.other(), m.meantForData()...)
+	if usual := m.holding(containernode.Volume); usual.point == containernode.Volume && !usual.temporary() {
+		unused = append(unused, containernode.Volume)
+	}
+	return cmp.Or(unused...)
 }
 
 // meantForData returns the mounts that look like a volume for data: writable directories that are empty or hold Valkey's files.

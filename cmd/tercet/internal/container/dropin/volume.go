@@ -130,7 +130,7 @@ func (v *Volume) checkNew(files string) error {
 		return fmt.Errorf("%s holds files of Valkey or Redis (%s), which Tercet does not read; nothing was changed\n"+
 			"hint: %s\nhint: if you do not need those keys, a new volume is enough%s", v.Dir, files, copyHint, v.anonymousHint())
 	}
-	if unused := v.unused(); unused != "" && !v.named {
+	if unused := v.mounts.Unused(v.Data); unused != "" && !v.named {
 		return fmt.Errorf("the data in %s would be lost with this container, because the volume at %s is not used\n"+
 			"hint: mount it at %s, or start with --dir %[2]s\nhint: if that volume is for something else, set TERCET_DATA=%[1]s", v.Data, unused, v.Dir)
 	}
@@ -190,21 +190,9 @@ func later(a, b time.Time) time.Time {
 	return a
 }
 
-// unused returns a volume that seems meant for the data, if the data will not outlast the container. Otherwise it returns "".
-func (v *Volume) unused() string {
-	if !v.mounts.holding(v.Data).temporary() {
-		return ""
-	}
-	unused := append(v.mounts.other(), v.mounts.meantForData()...)
-	if usual := v.mounts.holding(containernode.Volume); usual.point == containernode.Volume && !usual.temporary() {
-		unused = append(unused, containernode.Volume)
-	}
-	return cmp.Or(unused...)
-}
-
 // WarnOfLoss adds a warning if the data will not outlast the container, although the user seems to expect it to.
 func (v *Volume) WarnOfLoss() {
-	if unused := v.unused(); unused != "" {
+	if unused := v.mounts.Unused(v.Data); unused != "" {
 		v.warn("the data in %s is lost with this container, because the volume at %s is not used; "+
 			"stop the container, copy that directory to %s, and start with --dir %[2]s", v.Data, unused, dataIn(unused))
 	} else if v.mounts.holding(v.Data).point == "/" {
