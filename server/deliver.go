@@ -297,6 +297,9 @@ func (m *messageWriter) appendHead(b []byte, d *proto.Delivery, eol string) []by
 	if d.Handoffs > 0 {
 		line(wire.HeaderHandoffCount, strconv.Itoa(int(d.Handoffs)))
 	}
+	if d.Alone {
+		line(wire.HeaderRunAlone, "true")
+	}
 	b = append(b, wire.HeaderTimestamp+": "...)
 	b = wire.AppendTime(b, d.PublishedAt)
 	b = append(b, eol...)

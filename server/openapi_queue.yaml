@@ -451,6 +451,10 @@ components:
         Vqs-Receipt-Handle: {type: string}
         Vqs-Delivery-Count: {type: string, pattern: "^[0-9]+$"}
         Vqs-Experimental-Handoff-Count: {type: string, pattern: "^[0-9]+$"}
+        Tercet-Run-Alone:
+          type: string
+          enum: ["true"]
+          description: Two of the message's leases have expired, or one and this is its last delivery. It may be what kills its workers.
         Vqs-Timestamp: {type: string, format: date-time}
         Vqs-Expires-At: {type: string, format: date-time}
     Extend:

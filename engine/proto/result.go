@@ -201,7 +201,7 @@ func appendDeliveries(b []byte, ds []Delivery) []byte {
 		b = codec.AppendVarint(b, d.PublishedAt)
 		b = codec.AppendVarint(b, d.ExpiresAt)
 		b = codec.AppendVarint(b, d.LeaseUntil)
-		if b = append(b, Flags(d.Gone, d.Handoffs > 0)); d.Handoffs > 0 {
+		if b = append(b, Flags(d.Gone, d.Handoffs > 0, d.Alone)); d.Handoffs > 0 {
 			b = binary.AppendUvarint(b, uint64(d.Handoffs))
 		}
 		b = codec.AppendBytes(b, d.ContentType)
@@ -232,13 +232,13 @@ func (r *Reader) deliveries() []Delivery {
 	for range n {
 		d := Delivery{ID: r.MessageID(), Receipt: r.Receipt(), Stream: r.StreamID(), Count: uint32(r.UpTo(1<<32 - 1)),
 			PublishedAt: r.Varint(), ExpiresAt: r.Varint(), LeaseUntil: r.Varint()}
-		f := r.Flags(2)
+		f := r.Flags(3)
 		if f&2 != 0 {
 			if d.Handoffs = uint16(r.UpTo(math.MaxUint16)); d.Handoffs == 0 {
 				r.Fail()
 			}
 		}
-		d.Gone, d.ContentType = f&1 != 0, r.Text()
+		d.Gone, d.Alone, d.ContentType = f&1 != 0, f&4 != 0, r.Text()
 		if hs := r.Count(2); hs > 0 {
 			for range hs {
 				d.Headers = append(d.Headers, Header{Name: r.Text(), Value: r.Text()})

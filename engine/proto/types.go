@@ -328,6 +328,9 @@ type Delivery struct {
 	Count uint32
 	// Handoffs is the number of earlier deliveries that the consumer gave back without their counting as failed.
 	Handoffs uint16
+	// Alone is set if the message may be what kills its consumers: two of its leases have expired, or one and this is its last
+	// delivery. It is never set below feature level 10.
+	Alone bool
 	// PublishedAt, ExpiresAt and LeaseUntil are Unix ms.
 	PublishedAt, ExpiresAt, LeaseUntil int64
 	// The following fields are filled by Engine.Load.

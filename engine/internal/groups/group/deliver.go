@@ -112,7 +112,8 @@ func (gs *Set) Redelivery(g *Group, off uint64, l *Lease) (proto.Delivery, error
 func (gs *Set) RedeliveryIn(b *block.Block, i uint32, g *Group, l *Lease) proto.Delivery {
 	d := gs.DeliveryAt(g.Topic, g, b, i)
 	d.Receipt.Epoch = l.epoch
-	d.Count, d.Handoffs = l.count, l.handoffs
+	d.Count, d.Handoffs = l.count, l.Handoffs()
+	d.Alone = l.expiredLeases() == expiredMax || l.expiredLeases() > 0 && g.Exhausted(l)
 	if l.retained && l.expiry != order.Never {
 		d.ExpiresAt = gs.Store.WallAt(l.expiry)
 	}

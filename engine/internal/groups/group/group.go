@@ -239,6 +239,9 @@ func (g *Group) StartLease(off uint64, l *Lease, now, visibility int64) {
 	if l.consumer != 0 {
 		g.setOwner(off, l, nil)
 	}
+	if l.state == Leased && l.expiredLeases() < expiredMax && *g.level >= feature.Level10 {
+		l.handoffs += 1 << expiredShift
+	}
 	g.epoch++
 	l.epoch = g.epoch
 	l.count = l.NextCount()

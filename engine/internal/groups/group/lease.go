@@ -20,7 +20,7 @@ type Lease struct {
 	dep      uint64 // the message's deployment
 	exempt   uint32 // deliveries that do not count against MaxDeliveries: a hold, handoffs, and those before the last redrive
 	low      uint16 // offset within the chunk
-	handoffs uint16 // deliveries given back without counting as failed (Group.HandOff)
+	handoffs uint16 // deliveries given back without counting as failed (Group.HandOff), and from expiredShift on the expired leases
 	// claims is 0 unless the last delivery took a concurrency key. It then counts this message and those coalesced into it.
 	claims   uint16
 	retained bool // the message is or was a dead letter, and expiry is later than its own retention allows
@@ -33,6 +33,15 @@ type Lease struct {
 	// concurrency key.
 	coalesced bool
 }
+
+// From feature level 10 on, the top bits of Lease.handoffs, which limits.HandoffsMax leaves free, count a message's expired leases
+// up to expiredMax.
+const (
+	expiredShift = 14
+	expiredMax   = 2
+)
+
+func (l *Lease) expiredLeases() uint16 { return l.handoffs >> expiredShift }
 
 // wasRedriven is the reason of a pending entry that was redriven at feature level 6 or later.
 const wasRedriven proto.ParkReason = math.MaxUint8
@@ -91,7 +100,7 @@ func backoff(count uint32) int64 {
 }
 
 // Attempts counts a message's deliveries, except those that were given back without counting as failed (handoffs).
-func (l *Lease) Attempts() uint32 { return l.count - min(l.count, uint32(l.handoffs)) }
+func (l *Lease) Attempts() uint32 { return l.count - min(l.count, uint32(l.Handoffs())) }
 
 // Due is when the message becomes deliverable again.
 func (l *Lease) Due() int64 {

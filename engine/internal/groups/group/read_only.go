@@ -35,7 +35,7 @@ func (l *Lease) Count() uint32 { return l.count }
 func (l *Lease) Exempt() uint32 { return l.exempt }
 
 // Handoffs returns how many deliveries were given back without failing.
-func (l *Lease) Handoffs() uint16 { return l.handoffs }
+func (l *Lease) Handoffs() uint16 { return l.handoffs & (1<<expiredShift - 1) }
 
 // Consumer returns the number of the owner, or 0 for the HTTP protocol.
 func (l *Lease) Consumer() uint32 { return l.consumer }

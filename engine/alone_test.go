@@ -1,0 +1,47 @@
+package engine
+
+import (
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
+)
+
+func TestDeliveryRunsAloneAfterExpiredLeases(t *testing.T) {
+	// Each letter of ends ends a delivery: its lease expires, it fails, or it is handed off. alone has a 1 for each marked delivery.
+	for _, c := range []struct {
+		level, maxDeliveries uint32
+		ends, alone          string
+	}{
+		{feature.Level10, 0, "eehefe", "001111"},
+		{feature.Level10, 0, "ffhhefh", "0000000"},
+		{feature.Level10, 2, "ehe", "011"},
+		{feature.Level10, 4, "efhfe", "00001"},
+		{feature.Level10, 2, "fe", "00"},
+		{feature.Level9, 3, "eee", "000"},
+	} {
+		l := openBacklog(t, c.level, Options{}, proto.GroupSettings{MaxDeliveries: c.maxDeliveries})
+		l.send(proto.HeaderKey, "")
+		got, handoffs := "", uint16(0)
+		for _, end := range c.ends {
+			l.restart()
+			ds, _ := l.take(1)
+			r, err := proto.DecodeResult(proto.AppendResult(nil, &proto.Result{Deliveries: ds}))
+			if err != nil || len(ds) != 1 || r.Deliveries[0].Handoffs != handoffs {
+				t.Fatalf("%+v: after %q: %+v, %v", c, got, r, err)
+			}
+			got += map[bool]string{false: "0", true: "1"}[r.Deliveries[0].Alone]
+			switch end {
+			case 'e':
+				l.pass(2 * time.Minute)
+			case 'f':
+				l.settle(proto.Settle{Op: proto.Release}, ds...)
+			case 'h':
+				l.settle(proto.Settle{Op: proto.HandOff}, ds...)
+				handoffs++
+			}
+		}
+		want(t, "marks of "+c.ends, got, c.alone)
+	}
+}
