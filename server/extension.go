@@ -99,6 +99,14 @@ func (c *Call) AdmitPayloads() error {
 	return nil
 }
 
+// NeedLevel returns an error unless the cluster has the feature level that something needs.
+func (c *Call) NeedLevel(level uint32, what string) error {
+	if e := c.x.NeedLevel(level, what); e != nil {
+		return e
+	}
+	return nil
+}
+
 // Message returns the message, without a body, that a send with these headers would publish. It returns the send's error, and also rejects
 // a header that a send would drop. The names must be in canonical form.
 func (c *Call) Message(h http.Header) (proto.NewMessage, error) {

@@ -25,6 +25,8 @@ type Options struct {
 	LargeMemory *budget.Pool
 	// NoteReceive, if set, is told what each receive asks for.
 	NoteReceive func(topic, group, deployment string)
+	// Declared, if set, knows the groups of manifests. It is not for applications.
+	Declared DeclaredGroups
 	// Version is shown by /v1/node and the status page if the backend reports none.
 	Version string
 	// Logger receives the server's log; the default discards it.

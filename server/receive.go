@@ -108,16 +108,24 @@ func (x *exchange) receive() *errs.Error {
 	receive := proto.Receive{
 		Topic: x.Topic, Group: x.Group, Max: int(d.max), Visibility: time.Duration(d.visibility) * time.Second,
 		MaxConcurrency: int(d.concurrency), Deployment: d.deployment, Latest: d.latest, By: x.clientName(),
+		// A worker that does not say where to start needs admitGroup to create an undeclared group.
+		Existing: x.undeclared && x.R.Header[workerHeader] != nil && x.R.Header[wire.HeaderCursorFallback] == nil,
 	}
-	proposal := raft.Proposal{Command: receive.AppendTo(make([]byte, 0, len(x.Topic)+len(x.Group)+len(d.deployment)+32))}
 	if d.wait > 0 {
 		x.Op, x.LongPoll = request.OpReceiveWait, true
-		proposal.Wait = time.Duration(d.wait) * time.Second
 	}
+	wait := time.Duration(d.wait) * time.Second
 	return x.deliverWithinBudget(d, func() ([]proto.Delivery, *errs.Error) {
-		p := proposal
-		proposal.Wait = 0 // a second attempt holds memory
-		return x.proposeReceive(p)
+		p := raft.Proposal{Command: receive.AppendTo(make([]byte, 0, len(x.Topic)+len(x.Group)+len(d.deployment)+32)), Wait: wait}
+		wait = 0 // a second attempt holds memory
+		messages, e := x.proposeReceive(p)
+		if e == nil || !receive.Existing || e.Code != errs.GroupNotFound && e.Code != errs.TopicNotFound {
+			return messages, e
+		}
+		if e := x.admitGroup(&receive); e != nil {
+			return nil, e
+		}
+		return x.proposeReceive(raft.Proposal{Command: receive.AppendTo(nil)}) // without a wait, of which some may have passed
 	})
 }
 

@@ -47,7 +47,8 @@ type Server struct {
 	leaderless *atomic.Bool
 	unknown    unknownHeaders
 	role       roleHeader
-	// largeMemory and noteReceive may be nil.
+	// declared, largeMemory and noteReceive may be nil.
+	declared    DeclaredGroups
 	largeMemory *budget.Pool
 	noteReceive func(topic, group, deployment string)
 	// debounceWarnings holds the texts that warnOfDebounce has logged.
@@ -101,6 +102,7 @@ func New(o Options) (*Server, error) {
 		regions:     o.Regions,
 		largeMemory: o.LargeMemory,
 		noteReceive: o.NoteReceive,
+		declared:    o.Declared,
 		leaderless:  new(atomic.Bool),
 		unknown:     unknownHeaders{log: o.Logger},
 	}

@@ -245,6 +245,8 @@ type ReceiveOptions struct {
 	Deployment     string
 	// Latest makes a group that this receive creates start after everything stored.
 	Latest bool
+	// Earliest says that it starts with the oldest message. That is the default, but a worker may have to say so.
+	Earliest bool
 	// Wait is how long to wait for a message, in whole seconds.
 	Wait time.Duration
 	// Worker is the receiver's host and process, for the console.
@@ -278,6 +280,8 @@ func (o *ReceiveOptions) header() http.Header {
 	}
 	if o.Latest {
 		h[wire.HeaderCursorFallback] = []string{"latest"}
+	} else if o.Earliest {
+		h[wire.HeaderCursorFallback] = []string{"earliest"}
 	}
 	if o.Wait >= time.Second {
 		h[wire.HeaderWait] = []string{seconds(o.Wait)}

@@ -27,6 +27,7 @@ import (
 	"tercet.dev/tercet/server/internal/console"
 	"tercet.dev/tercet/server/internal/credentials"
 	"tercet.dev/tercet/server/internal/deadletter"
+	"tercet.dev/tercet/server/internal/declared"
 	"tercet.dev/tercet/server/internal/jobqueues"
 	"tercet.dev/tercet/server/internal/openport"
 	"tercet.dev/tercet/server/internal/readers"
@@ -282,17 +283,19 @@ func (n *Node) serveHTTP(listeners []net.Listener) error {
 	n.background(scheduler.Run)
 	notices := deadletter.New(n.cells.Local(), n.pusher, n.log.Named("dead-letter"), n.registry)
 	n.background(notices.Run)
+	groups := declared.New(n.Raft, n.cells)
+	n.background(groups.Run)
 	n.large = newLargeMemory(n.Raft.MemoryBudget())
 	n.registry.MustRegister(scheduler, backup.Metric(n.Raft), n.large)
 	n.openPorts = openport.New(n.Raft, n.cells.AskCells)
 	n.http, err = server.New(server.Options{
 		Backend: n.cells, Credentials: credentials.Shared{Store: n.credentials, AskCells: n.cells.AskCells},
-		LargeMemory: n.large.pool, NoteReceive: n.readers.NoteReceive,
+		LargeMemory: n.large.pool, NoteReceive: n.readers.NoteReceive, Declared: groups,
 		Spool: c.Data, Version: c.Version, Logger: n.log.Named("http"), Registerer: n.registry, Gatherer: n.registry,
 		PublicHosts: c.PublicHosts, VirtualClock: c.VirtualClock, Contact: server.NewNodeContact(n.cells, c.Contact),
 		Authorizer: n.security.Tokens, TLS: n.security.TLS, DropHeaders: c.Security.DropHeaders, OpenValkeyPorts: n.openPorts.Find,
 		Regions: n.regions, Limits: n.httpLimits,
-		Extensions: append(n.extensions(scheduler), server.Extension{Due: notices.Due}),
+		Extensions: append(n.extensions(scheduler), server.Extension{Due: notices.Due}, n.cells.AtRoot(groups.Extension(), "")),
 	})
 	if err != nil {
 		return err

@@ -13,7 +13,7 @@ import (
 )
 
 // Table names the replicated key-value table that holds the subscriptions, each under its ID, and the records of
-// their applications.
+// their applications. Package declared has documents there too.
 const Table = "subscriptions"
 
 // pageMax is how many items one paged query for subscriptions or topics asks for.

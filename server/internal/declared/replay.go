@@ -1,0 +1,68 @@
+package declared
+
+import (
+	"slices"
+	"strings"
+
+	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft/documents"
+	"tercet.dev/tercet/server/wire/preview"
+)
+
+// searchQueriesMax bounds the search for a message that a group has acknowledged. Those are usually the topic's oldest.
+const searchQueriesMax = 64
+
+// checkReplay refuses a receive that would create a group, and get a message that another group has acknowledged.
+func checkReplay(query documents.Query, receive *proto.Receive) error {
+	groups, err := listGroups(query, receive.Topic)
+	if err != nil || slices.ContainsFunc(groups, func(g proto.GroupInfo) bool { return g.Name == receive.Group }) {
+		return err
+	}
+	for i := range groups {
+		if groups[i].Acknowledged == 0 {
+			continue
+		}
+		found, err := hasAcknowledged(query, receive, groups[i].Name)
+		if err != nil {
+			return err
+		}
+		if found {
+			_, prefix := preview.Of(receive.Topic)
+			return errs.New(errs.Precondition, "group %[2]s is not in the manifest, and would run the messages again that group %[3]s has finished. "+
+				"If it was renamed, change that group's entry to {topic: %[1]s, name: %[2]s, keepGroup: %[3]s}. "+
+				"If it is new, add {topic: %[1]s, name: %[2]s, start: end} under groups, or start: beginning to run them. Then run tercet apply",
+				strings.TrimPrefix(receive.Topic, prefix), receive.Group, groups[i].Name)
+		}
+	}
+	return nil
+}
+
+func listGroups(query documents.Query, topic string) (groups []proto.GroupInfo, _ error) {
+	for q := (proto.Query{Kind: proto.QueryGroups, Topic: topic, Max: 1000}); ; q.After = groups[len(groups)-1].Name {
+		a, err := query(q)
+		if errs.CodeOf(err) == errs.TopicNotFound {
+			return nil, nil
+		}
+		if groups = append(groups, a.Groups...); err != nil || !a.More || len(a.Groups) == 0 {
+			return groups, err
+		}
+	}
+}
+
+// hasAcknowledged reports whether a group has acknowledged a stored message of the receive's deployment.
+func hasAcknowledged(query documents.Query, receive *proto.Receive, group string) (bool, error) {
+	q := proto.Query{Kind: proto.QueryBrowse, Topic: receive.Topic, Group: group, Max: 1, Filter: proto.MessageFilter{State: proto.StateAcknowledged}}
+	if receive.Deployment != "" {
+		q.Max = 1000
+	}
+	received := func(d proto.Delivery) bool { return receive.Deployment == "" || d.Deployment == receive.Deployment }
+	for range searchQueriesMax {
+		a, err := query(q)
+		if found := slices.ContainsFunc(a.Messages, received); found || err != nil || a.Next == 0 {
+			return found, err
+		}
+		q.From = a.Next
+	}
+	return false, nil
+}
