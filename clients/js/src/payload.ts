@@ -1,5 +1,6 @@
 // Converts between values and the bodies of messages. For a typed topic, a value arrives as it was sent or is refused.
 import { isDeepStrictEqual } from "node:util";
+import { hidesState, withAdded, withoutDiscarded, withoutUnread } from "./dropped.js";
 
 type Issue = { readonly message: string; readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined };
 type Validation<T> = { readonly value: T; readonly issues?: undefined } | { readonly issues: readonly Issue[] };
@@ -51,31 +52,28 @@ export function encode(schema: Schema | undefined, payload: unknown, storeValida
 
 /**
  * Returns the body that holds the schema's result. If the handler's validation would convert that again, it returns the
- * given values without the fields that the schema drops, or else the given body.
+ * given values with the fields that the schema adds, and without those that it drops.
  */
 async function bodyOfResult(schema: Schema, given: string, result: unknown, required: boolean): Promise<string> {
-  async function checked(value: unknown): Promise<string> {
+  async function checked(value: unknown, again: boolean): Promise<string> {
     const body = toJSON(value);
-    if (body === given && !required) return body;
+    if (body === given && !again) return body;
+    if (!required && hidesState(result)) throw new TypeError("it cannot be compared");
     if (!isDeepStrictEqual(await validate(schema, JSON.parse(body)), result)) throw new TypeError("a second validation changes it");
     return body;
   }
   try {
-    return await checked(result);
+    return await checked(result, required);
   } catch (cause) {
     const problem = "storeValidated needs a schema that accepts its own result as JSON, and leaves it as it is";
     if (required) throw new TypeError(`${problem}: ${Object(cause).message}`, { cause });
-    return checked(withoutDropped(JSON.parse(given), result)).catch(() => given);
   }
-}
-
-/** Returns a JSON value without the fields that the schema's result lacks. */
-function withoutDropped(given: unknown, result: unknown): unknown {
-  if (Array.isArray(given)) return Array.isArray(result) ? given.map((item, i) => withoutDropped(item, result[i])) : given;
-  if (typeof given !== "object" || given === null || Object.prototype.toString.call(result) !== "[object Object]") return given;
-  const kept = result as Record<string, unknown>;
-  const fields = Object.entries(given).filter(([key]) => Object.hasOwn(kept, key));
-  return Object.fromEntries(fields.map(([key, value]) => [key, withoutDropped(value, kept[key])]));
+  const isSame = (value: unknown): Promise<boolean> => checked(value, true).then(() => true, () => false);
+  const completed = withAdded(JSON.parse(given), result);
+  const body = (await isSame(completed)) ? toJSON(completed) : given;
+  // A schema that cannot be watched, because it clones its input, reads all of it.
+  const read = await withoutUnread(body, (value) => validate(schema, value)).catch(() => JSON.parse(body));
+  return toJSON(await withoutDiscarded(read, result, isSame));
 }
 
 function checkUnchanged(payload: unknown, arrives: unknown, dropsFields: boolean): void {

@@ -128,6 +128,37 @@ test("a schema converts a value once, and still drops fields", async () => {
   }
 });
 
+test("a schema that converts, and also generates or renames, drops fields", async () => {
+  const price = z.number().transform((euros) => euros * 100);
+  const id = z.string().default(() => crypto.randomUUID());
+  const user = { name: "Ann", passwordHash: "secret" };
+  class Money {
+    #euros;
+    constructor(euros) { this.#euros = euros; }
+    get euros() { return this.#euros; }
+  }
+  const rename = ({ price, user }) => ({ cents: price, buyer: user.name });
+  const named = z.object({ price, user: z.object({ name: z.string() }) });
+  const readsAll = { price: 2, user: { name: "Ann" }, cents: 200, buyer: "Ann" };
+  for (const [schema, given, stored] of [
+    [named.transform(rename), { price: 2, user, token: "secret" }, { price: 2, user: { name: "Ann" } }],
+    [z.array(named.transform(rename)), [{ price: 2, user }], [{ price: 2, user: { name: "Ann" } }]],
+    [z.looseObject({ price, user: z.any() }).transform(rename), { price: 2, user, token: "secret" }, readsAll],
+    [z.preprocess((value) => structuredClone(value), named.transform(rename)), { price: 2, user }, readsAll],
+    [z.object({ price, meta: z.any() }).transform((order) => ({ ...order, nonce: Math.random() })), { price: 2, meta: { a: { b: 1 } }, user }, { price: 2, meta: { a: { b: 1 } } }],
+    [z.object({ ttl: z.number().default(1) }).transform(({ ttl }) => ({ until: Math.random() + ttl })), { ttl: 5, user }, { ttl: 5 }],
+    [z.object({ euros: z.number().default(0) }).transform(({ euros }) => ({ price: new Money(euros) })), { euros: 2, user }, { euros: 2 }],
+  ]) {
+    await topic("orders", schema).send(given);
+    assert.deepEqual(sent.messages.pop().payload, stored);
+  }
+
+  await topic("orders", z.object({ id, price })).send({ price: 2, passwordHash: "secret" });
+  const { id: generated, ...rest } = sent.messages.pop().payload;
+  assert.match(generated, /^[\da-f-]{36}$/); // so each delivery has the same one
+  assert.deepEqual(rest, { price: 2 });
+});
+
 test("storeValidated refuses a value that the handler would not get", async () => {
   const send = (schema, payload) => topic("t", schema, { storeValidated: true }).send(payload);
   await assert.rejects(send(z.number().transform((n) => n * 100), 1), /a second validation changes it/);
