@@ -22,6 +22,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/api/worker"
 	"tercet.dev/tercet/server/wire/cellhttp"
 	"tercet.dev/tercet/server/wire/preview"
 )
@@ -53,6 +54,8 @@ type Config struct {
 
 // Client is a connection to a cluster. It is safe for concurrent use.
 type Client struct {
+	// gate pauses all calls of Consume while one of them runs a message alone.
+	gate       worker.Gate
 	api        *api.Client
 	batcher    *api.Batcher
 	durability api.Durability

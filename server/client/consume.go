@@ -70,6 +70,9 @@ type ConsumeOptions struct {
 	// this keeps its place in Concurrency, and can overlap its retry. If all do, Consume returns an error without
 	// waiting for them. The default is no limit.
 	Timeout time.Duration
+	// Start says where a new group begins: "beginning" or "end". The default is the oldest message, too. But on a topic whose
+	// groups a manifest declares, Consume then waits instead of creating a group that would run finished messages again.
+	Start string
 }
 
 // Consume delivers the messages of a topic to handler until ctx ends. Consumers with the same group share the messages; each
@@ -82,14 +85,17 @@ func (c *Client) Consume(ctx context.Context, topic, group string, handler Handl
 	if handler == nil || opts.Concurrency < 0 || opts.Lease < 0 || opts.MaxRetryDelay < 0 || opts.Timeout < 0 {
 		return invalid("Consume needs a handler, and Concurrency, Lease, MaxRetryDelay and Timeout must not be negative")
 	}
+	if opts.Start != "" && opts.Start != "beginning" && opts.Start != "end" {
+		return invalid(`Start must be "beginning" or "end"`)
+	}
 	topic = c.topic(topic)
 	w := worker.Worker{
-		Client: c.api, Topic: topic, Group: group,
+		Client: c.api, Topic: topic, Group: group, Gate: &c.gate,
+		Latest: opts.Start == "end", Earliest: opts.Start == "beginning",
 		Concurrency:     cmp.Or(opts.Concurrency, 1),
 		Lease:           roundUp(cmp.Or(opts.Lease, limits.VisibilityDefault)),
 		ShutdownTimeout: cmp.Or(opts.ShutdownTimeout, worker.ShutdownTimeoutDefault),
 		Log:             cmp.Or(opts.Logger, slog.Default()).With("topic", topic, "group", group),
-		PreviewPrefix:   c.prefix,
 		Timeout:         opts.Timeout,
 		CancelTimeout:   worker.CancelTimeoutDefault,
 		Handle: func(ctx context.Context, m *api.Delivery) error {

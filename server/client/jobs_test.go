@@ -152,7 +152,4 @@ func TestStuckConsumerEnds(t *testing.T) {
 	if s, _ := c.Status(t.Context(), "t", id, "g"); err == nil || !strings.Contains(s.LastError, "time limit") || s.Deliveries != 1 {
 		t.Errorf("%v; %+v", err, s)
 	}
-	if !strings.Contains(log.String(), "- {topic: 't', name: 'g', maxDeliveries") {
-		t.Errorf("no warning about dead letters: %s", &log)
-	}
 }

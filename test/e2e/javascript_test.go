@@ -153,7 +153,7 @@ func TestJavaScriptPage(t *testing.T) {
 	p.await(dev, `mailed "Receipt for order 1"`)
 	p.run(steps[2])
 	p.await(dev, `mailed "Count the stock"`)
-	if out := p.run(`curl -fsS "http://127.0.0.1:$PORT"`); !strings.Contains(out, `"ok"`) || strings.Contains(dev.Log(), "no dead letters") {
+	if out := p.run(`curl -fsS "http://127.0.0.1:$PORT"`); !strings.Contains(out, `"ok"`) {
 		t.Error(out, dev.Log())
 	}
 	p.with("TERCET_URL=" + p.run("echo $TERCET_SERVER")).nodeTest("hooks.test.js reminders.test.js")

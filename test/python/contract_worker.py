@@ -41,5 +41,6 @@ subscribe(
     consumer_group=environ["CONTRACT_GROUP"],
     concurrency=int(environ["CONTRACT_CONCURRENCY"]),
     lease=int(environ["CONTRACT_LEASE_SECONDS"]),
+    start=environ.get("CONTRACT_START"),
 )(handle_async if is_async else handle)
 run(shutdown_timeout=float(environ["CONTRACT_SHUTDOWN_SECONDS"]))

@@ -9,7 +9,7 @@ import unittest
 import uuid
 from types import SimpleNamespace
 
-from support import http, start, until
+from support import http, receive, start, until
 from tercet_queue import Topic
 
 HEALTH_PORT = int(os.environ["FREE_PORT"])
@@ -189,11 +189,43 @@ class Lifecycle(WorkerCase):
             self.assertEqual(worker.wait(60), 1)
             self.assertIn(what, worker.stderr.read())
 
-    def test_a_group_without_dead_letters_gets_a_warning(self):
-        self.topic()
-        forgotten = self.topic(deliveries=0)
-        line = next(line for line in self.start().stderr if "- topic" in line)
-        self.assertEqual(line, f"  - topic: {forgotten.name}\n")
+    def test_a_type_whose_group_the_manifest_lacks_waits_and_the_others_run(self):
+        other, renamed = self.topic(), self.topic(deliveries=0)
+        renamed.send(1)
+        (finished,) = receive(renamed.name)
+        receipts = {"receiptHandles": [finished["receiptHandle"]]}
+        path = f"/api/v3/topic/{renamed.name}/consumer/test/acknowledge"
+        http.post(path, json=receipts).raise_for_status()
+        declared = {"source": "shop", "topic": renamed.name, "groups": {"test": {}}}
+        body = {"declarations": [declared]}
+        http.post("/v1/declarations", json=body).raise_for_status()
+        worker = self.start(concurrency=1)
+        next(line for line in worker.stderr if "name: g, keepGroup: test" in line)
+        self.assertEqual(other.send(1), self.call().id)
+
+    def test_a_message_that_may_kill_its_worker_waits_for_other_types(self):
+        suspects, others = self.topic(deliveries=2), self.topic()
+        ids = suspects.send_batch(range(3))
+        headers = {
+            "Accept": "application/json",
+            "Vqs-Max-Messages": "3",
+            "Vqs-Visibility-Timeout-Seconds": "1",
+        }
+        http.post(f"/api/v3/topic/{suspects.name}/consumer/g", headers=headers)
+        groups = [f"/v1/topics/{t.name}/groups/g" for t in (suspects, others)]
+        http.post(groups[0] + "/pause").raise_for_status()
+        await_state(suspects, ids[0], "ready")
+        others.send(1)
+        self.start(concurrency=4)
+        call = self.call()
+        http.post(groups[0] + "/resume").raise_for_status()
+        until(lambda: http.get(groups[0]).json()["redelivered"] > 0)
+        for _ in ids:
+            call.socket.close()
+            call = self.call()
+            self.assertEqual([http.get(g).json()["inflight"] for g in groups], [1, 0])
+        call.socket.close()
+        self.assertEqual(others.send(2), self.call().id)
 
     def test_an_outage_does_not_fail_the_health_check(self):
         self.topic()

@@ -2,9 +2,9 @@
 //
 // An implementation is two programs. Both get TERCET_URL, TERCET_TOKEN, CONTRACT_TOPIC and sometimes TERCET_PREVIEW.
 //
-// The worker also gets CONTRACT_GROUP, CONTRACT_CONCURRENCY, CONTRACT_LEASE_SECONDS and CONTRACT_SHUTDOWN_SECONDS. Its handler posts the
-// payload to CONTRACT_HANDLER_URL?id=ID&count=DELIVERIES and waits. It returns after 200, and otherwise fails with the response's text.
-// The error is final if that text starts with "final".
+// The worker also gets CONTRACT_GROUP, CONTRACT_CONCURRENCY, CONTRACT_LEASE_SECONDS, CONTRACT_SHUTDOWN_SECONDS and sometimes
+// CONTRACT_START. Its handler posts the payload to CONTRACT_HANDLER_URL?id=ID&count=DELIVERIES and waits. It returns after 200, and
+// otherwise fails with the response's text. The error is final if that text starts with "final".
 //
 // The sender sends each line of its input as JSON, and then prints "ok", or "error" and the cause. That has the word
 // "unknown" if the message may be stored.
@@ -55,6 +55,8 @@ var scenarios = []scenario{
 	{"long-handler", longHandler},
 	{"lost-lease", lostLease},
 	{"killed-worker", killedWorker},
+	{"killing-job", killingJob},
+	{"suspect-waits", suspectWaits},
 	{"drain", drain},
 	{"concurrency", concurrency},
 	{"failures", failures},
@@ -66,6 +68,8 @@ var scenarios = []scenario{
 	{"shutdown-timeout", shutdownTimeout},
 	{"broken-node", brokenNode},
 	{"retried-send", retriedSend},
+	{"renamed-handler", renamedHandler},
+	{"handler-with-start", handlerWithStart},
 	{"preview", previewTopics},
 	{"unnamed-preview", unnamedPreview},
 	{"rejected", rejected},

@@ -158,6 +158,12 @@ func unnamedPreview(r *rig) {
 			r.Errorf("with %s: exit code %d, %v; want a failure that names TERCET_PREVIEW", sign, code, err)
 		}
 	}
+	if out := r.sendOnce("VERCEL_ENV=preview"); !strings.Contains(out, "set TERCET_PREVIEW") {
+		r.Errorf("a send: %q; want a failure that names TERCET_PREVIEW", out)
+	}
+	if topic, err := r.admin.Topic(r.Context(), r.topic); err != nil || topic.Stored != 1 {
+		r.Errorf("after the send: %+v, %v", topic, err)
+	}
 	r.startWorker(settings{}, "VERCEL_ENV=preview", "TERCET_OWN_CLUSTER=true")
 	r.expect(id, 1).succeed()
 }

@@ -14,7 +14,8 @@ import (
 )
 
 // The handler is a child of the shell, which a cancellation must reach too.
-const execWorker = `exec "$CONTRACT_TERCET" receive "$CONTRACT_TOPIC" --group "$CONTRACT_GROUP" --worker \
+const execWorker = `case $CONTRACT_START in beginning) start=--earliest;; end) start=--latest;; esac
+exec "$CONTRACT_TERCET" receive "$CONTRACT_TOPIC" --group "$CONTRACT_GROUP" --worker $start \
 	--parallel "$CONTRACT_CONCURRENCY" --lease "$CONTRACT_LEASE_SECONDS"s --shutdown-timeout "$CONTRACT_SHUTDOWN_SECONDS"s \
 	--reject-status 65 --exec '"$CONTRACT_TEST" exec-handler; exit $?'`
 

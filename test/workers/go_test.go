@@ -69,7 +69,7 @@ func goWorker() error {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
-	var o client.ConsumeOptions
+	o := client.ConsumeOptions{Start: os.Getenv("CONTRACT_START")}
 	o.Concurrency, _ = strconv.Atoi(os.Getenv("CONTRACT_CONCURRENCY"))
 	o.Lease, _ = time.ParseDuration(os.Getenv("CONTRACT_LEASE_SECONDS") + "s")
 	o.ShutdownTimeout, _ = time.ParseDuration(os.Getenv("CONTRACT_SHUTDOWN_SECONDS") + "s")

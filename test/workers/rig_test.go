@@ -192,6 +192,15 @@ func (r *rig) startSender(env ...string) func(n int) error {
 	}
 }
 
+// sendOnce runs a sender for one message, and returns all its output. A sender may refuse its environment when it starts.
+func (r *rig) sendOnce(env ...string) string {
+	cmd := exec.CommandContext(r.Context(), r.sender[0], r.sender[1:]...)
+	cmd.Dir, cmd.Env = r.dir, slices.Concat(harness.Environment(), r.environment(publishToken), env)
+	cmd.Stdin = strings.NewReader(payload(0) + "\n")
+	out, _ := cmd.CombinedOutput() // the output tells
+	return string(out)
+}
+
 // publish stores the n-th message without the sender, and returns its ID.
 func (r *rig) publish(n int) string {
 	r.Helper()

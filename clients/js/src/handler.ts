@@ -26,6 +26,8 @@ export type HandlerOptions = {
   retry?: (error: unknown, metadata: Metadata) => Retry | void;
   /** Receives only this deployment's messages. */
   deploymentId?: string;
+  /** Where a worker's new group begins. Without it, the worker creates no undeclared group that would run finished jobs again. */
+  start?: "beginning" | "end";
 };
 
 /** A consumer group's handler. Pass it to `runWorker`, `handleCallback` or `runHandler`. */
@@ -59,11 +61,12 @@ const SIGNAL = {
   },
 };
 
-export function checkOptions({ concurrency = 1, visibilityTimeoutSeconds = 1, timeoutSeconds = 1 }: HandlerOptions): void {
+export function checkOptions({ concurrency = 1, visibilityTimeoutSeconds = 1, timeoutSeconds = 1, start = "end" }: HandlerOptions): void {
   if (!(concurrency >= 1 && visibilityTimeoutSeconds >= 1)) {
     throw new RangeError("concurrency and visibilityTimeoutSeconds must be at least 1");
   }
   if (!(timeoutSeconds > 0)) throw new RangeError("timeoutSeconds must be above 0");
+  if (start !== "beginning" && start !== "end") throw new TypeError('start must be "beginning" or "end"');
 }
 
 export function invoke(call: Call, handle: (context: Context) => unknown): unknown {

@@ -15,10 +15,10 @@ export type Metadata = {
   region: string;
 };
 export type Message = { receipt: string; body: Buffer; metadata: Metadata };
-export type Delivery = Message & { head: string };
-export type Group = { topic: string; name: string; leaseSeconds: number; deploymentId: string | undefined };
+export type Delivery = Message & { head: string; alone: boolean };
+export type Group = { topic: string; name: string; leaseSeconds: number; deploymentId: string | undefined; start?: string | undefined };
 
-const WAIT_SECONDS = CAN_HALF_CLOSE ? 10 : 2;
+export const WAIT_SECONDS = CAN_HALF_CLOSE ? 10 : 2;
 const NEVER = "9999-12-31";
 
 let workerName: string | undefined;
@@ -29,24 +29,25 @@ export function groupPath(group: Group): string {
 
 export type Poll = {
   count: number;
-  /** Makes it a long poll. */
-  wait: boolean;
+  /** Above 0, it is a long poll. */
+  waitSeconds: number;
   /** Ends the poll. It still returns the messages that were on their way. */
   stop: AbortSignal;
   /** Gets each poll that is left at a silent or unready node. */
   onLeft: (messages: Promise<Delivery[]>) => void;
 };
 
-export function receive(group: Group, { count, wait, stop, onLeft }: Poll): Promise<Delivery[]> {
+export function receive(group: Group, { count, waitSeconds, stop, onLeft }: Poll): Promise<Delivery[]> {
   const headers = {
     Accept: BATCH_TYPE,
     "Tercet-Worker": (workerName ??= `${hostname().replace(/[^\w.-]/g, "-").slice(0, 80)}/${process.pid}`),
     "Vqs-Max-Messages": Math.min(count, BATCH_MAX),
     "Vqs-Visibility-Timeout-Seconds": group.leaseSeconds,
     "Vqs-Deployment-Id": group.deploymentId,
-    "Tercet-Wait-Seconds": wait ? WAIT_SECONDS : 0,
+    "Tercet-Wait-Seconds": waitSeconds,
+    "Vqs-Cursor-Fallback": group.start && (group.start === "end" ? "latest" : "earliest"),
   };
-  const request = { path: groupPath(group), headers, timeoutSeconds: (wait ? WAIT_SECONDS : 0) + 10, stop };
+  const request = { path: groupPath(group), headers, timeoutSeconds: waitSeconds + 10, stop };
   return poll(request, (data) => readFrames(data, (head, body) => toDelivery(group, head, body)), onLeft);
 }
 
@@ -62,7 +63,8 @@ function toDelivery(group: Group, head: string, body: Buffer): Delivery {
     consumerGroup: group.name,
     region: "iad1",
   };
-  return { receipt: required(head, "Vqs-Receipt-Handle: "), body, metadata, head };
+  const alone = field(head, "Tercet-Run-Alone: ") !== undefined;
+  return { receipt: required(head, "Vqs-Receipt-Handle: "), body, metadata, head, alone };
 }
 
 function required(head: string, label: string): string {

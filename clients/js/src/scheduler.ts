@@ -10,6 +10,9 @@
 //
 // A worker that receives ahead reserves no slots for a group with a backlog while its jobs are quick. It keeps a buffer
 // of as many messages as it has just finished, so that no slot waits for a receive. What stays there is handed back.
+//
+// A message whose leases keep expiring may be what kills its workers, so it runs alone. The worker ends its polls, hands
+// back every other message that has not started, and waits for the running ones.
 import { setMaxListeners } from "node:events";
 import { BUFFERED_MAX_MS, Completions } from "./ahead.js";
 import { isUntrusted } from "./ca.js";
@@ -22,8 +25,7 @@ import type { Handler } from "./handler.js";
 import { runJob } from "./job.js";
 import { hold } from "./lease.js";
 import type { Lease } from "./lease.js";
-import { warnWithoutDeadLetters } from "./manifest.js";
-import { receive } from "./receive.js";
+import { receive, WAIT_SECONDS } from "./receive.js";
 import type { Delivery, Group } from "./receive.js";
 
 const REJECTED = ["unauthorized", "forbidden", "invalid_name", "invalid_header"];
@@ -61,7 +63,7 @@ type Source = {
   offerAt: number;
   quietUntil: number;
 };
-/** `kept` is set if it could not be handed back, and `bufferedAt` if it was received ahead. */
+/** `kept` is set if it is not to be handed back, and `bufferedAt` if it was received ahead. */
 type Job = { source: Source; message: Delivery; lease: Lease; kept: boolean; bufferedAt: number };
 
 export type Health = { status: "ok" | "stopping"; running: number; stuck: number; connected: boolean; reason?: string };
@@ -78,6 +80,10 @@ export class Scheduler {
   readonly stopped: AbortSignal = this.stopping.signal;
   /** Ends the long polls of the idle groups. It stays aborted while the worker is busy. */
   private idlePolls = newController();
+  /** Ends the other receives. */
+  private receives = newController();
+  /** The job that runs alone, or waits for that. */
+  private alone: Job | undefined;
   private fullTicks = 0;
   private fullTimer: ReturnType<typeof setTimeout> | undefined;
   /** The jobs whose leases have not ended. */
@@ -97,8 +103,8 @@ export class Scheduler {
     this.free = this.slots = slots;
     this.receivesAhead = receivesAhead;
     this.sources = handlers.map((handler) => {
-      const { concurrency = slots, visibilityTimeoutSeconds: leaseSeconds = 60, deploymentId } = handler.options;
-      const group = { topic: handler.topic, name: handler.group, leaseSeconds, deploymentId };
+      const { concurrency = slots, visibilityTimeoutSeconds: leaseSeconds = 60, deploymentId, start } = handler.options;
+      const group = { topic: handler.topic, name: handler.group, leaseSeconds, deploymentId, start };
       const limit = Math.floor(concurrency);
       const counts = { used: 0, waiting: 0, stuck: 0, receives: 0, polls: 0, ahead: 0, completions: new Completions() };
       return { handler, group, limit, ...counts, backlog: false, pause: undefined, offerAt: 0, quietUntil: 0 };
@@ -113,9 +119,6 @@ export class Scheduler {
     const drained = new Promise<void>((resolve) => (this.onDrained = resolve));
     signal?.addEventListener("abort", stop);
     this.plan();
-    for (const { group } of this.sources) {
-      void warnWithoutDeadLetters(group, this.stopping.signal).then((responded) => responded && this.noteResponse());
-    }
     await stopped;
     signal?.removeEventListener("abort", stop);
 
@@ -141,6 +144,7 @@ export class Scheduler {
     this.failure = failure;
     this.health.status = "stopping";
     this.stopping.abort();
+    this.receives.abort();
     this.idlePolls.abort();
     clearTimeout(this.fullTimer);
     clearTimeout(this.bufferTimer);
@@ -158,10 +162,10 @@ export class Scheduler {
     if (this.health.status === "stopping") {
       for (const job of this.waiting.splice(0)) this.end(job, job.lease.giveBack());
       for (const source of this.sources) clearTimeout(source.pause);
-      const polling = this.leftPolls > 0 || this.sources.some((source) => source.receives > 0);
-      if (this.jobs.size === 0 && !polling) this.onDrained();
+      if (this.jobs.size === 0 && !this.isPolling()) this.onDrained();
       return;
     }
+    if (this.isolate()) return;
     this.startWaiting();
     const alone = this.sources.length === 1;
     const busy = this.idlePolls.signal.aborted;
@@ -195,6 +199,30 @@ export class Scheduler {
     if (this.free === 0 && mayKeepMessages) this.fullTimer ??= setTimeout(() => this.tickWhileFull(), FULL_TICK_MS);
   }
 
+  private isPolling(): boolean {
+    return this.leftPolls > 0 || this.sources.some((source) => source.receives > 0);
+  }
+
+  /** Makes room for a job that has to run alone, and starts it. It returns false if there is none. */
+  private isolate(): boolean {
+    if (this.alone && !this.jobs.has(this.alone)) {
+      this.alone = undefined;
+      this.receives = newController();
+      this.idlePolls = newController();
+    }
+    const job = (this.alone ??= this.waiting.find(({ message }) => message.alone));
+    if (!job) return false;
+    job.kept = true;
+    this.receives.abort();
+    this.idlePolls.abort();
+    this.handBackWaiting(() => true);
+    if (this.waiting.includes(job) && this.jobs.size === this.waiting.length && !this.isPolling() && this.free > 0) {
+      job.source.waiting--;
+      this.startAll(this.waiting.splice(this.waiting.indexOf(job), 1));
+    }
+    return true;
+  }
+
   /** Receives for the groups with a backlog, in turns. It returns false if no job has just finished. */
   private fillBuffer(): boolean {
     const size = this.sources.reduce((sum, source) => sum + source.completions.recent(), 0);
@@ -217,7 +245,7 @@ export class Scheduler {
 
   private async receiveAhead(source: Source, count: number): Promise<void> {
     source.ahead += count;
-    const messages = await this.receive(source, count, false, this.stopping.signal);
+    const messages = await this.receive(source, count, false, this.receives.signal);
     source.ahead -= count;
     source.used += messages.length;
     const bufferedAt = performance.now();
@@ -262,12 +290,12 @@ export class Scheduler {
     this.free -= reserved;
     source.used += count;
     source.polls++;
-    const messages = await this.receive(source, count, wait, reserved ? this.stopping.signal : this.idlePolls.signal);
+    const messages = await this.receive(source, count, wait, reserved ? this.receives.signal : this.idlePolls.signal);
     this.free += reserved;
     source.used -= count - messages.length;
     source.polls--;
     const jobs = messages.map((message) => this.newJob(source, message));
-    if (reserved) this.startAll(jobs);
+    if (reserved && !this.alone && !messages.some(({ alone }) => alone)) this.startAll(jobs);
     else jobs.forEach((job) => this.enqueue(job));
     this.planSoon();
   }
@@ -279,7 +307,8 @@ export class Scheduler {
     source.receives++;
     try {
       const onLeft = (late: Promise<Delivery[]>): void => void this.readOn(source, late);
-      messages = await receive(source.group, { count, wait, stop, onLeft });
+      const longest = this.health.connected ? WAIT_SECONDS : 1; // a short poll soon tells the health check about a connection
+      messages = await receive(source.group, { count, waitSeconds: wait ? longest : 0, stop, onLeft });
       this.noteResponse();
     } catch (error) {
       if (!stop.aborted) this.noteFailure(source, error);

@@ -40,7 +40,7 @@ export type TopicOptions = {
 
 const SEND_OPTIONS = ["idempotencyKey", "key", "delaySeconds", "deliverAt", "retentionSeconds", "debounce", "headers", "deploymentId"];
 const BATCH_FIELDS = ["payload", ...SEND_OPTIONS];
-const HANDLER_OPTIONS = ["timeoutSeconds", "concurrency", "visibilityTimeoutSeconds", "retry", "deploymentId"];
+const HANDLER_OPTIONS = ["timeoutSeconds", "concurrency", "visibilityTimeoutSeconds", "retry", "deploymentId", "start"];
 
 /** Defines a topic. With a schema, each payload is validated when it is sent, and again before it is handled. */
 export function topic<Input = unknown, Output = Input>(

@@ -52,7 +52,22 @@ func (r *run) process(handlers context.Context, m *api.Delivery) {
 	}
 }
 
-// giveBack returns a message that has arrived after its poll was stopped.
+// awaitTurn renews a message's lease until turn ends, and reports whether its handler may then start with a whole lease.
+func (w *Worker) awaitTurn(ctx, turn context.Context, m *api.Delivery) bool {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	stopRenewing := w.keepLease(ctx, m, cancel)
+	select {
+	case <-turn.Done():
+	case <-ctx.Done():
+	}
+	if stopRenewing() != nil || ctx.Err() != nil {
+		return false
+	}
+	return !leaseRefused(w.extend(ctx, m))
+}
+
+// giveBack returns a message whose handler has not started.
 func (w *Worker) giveBack(ctx context.Context, m *api.Delivery) {
 	if err := w.Client.HandOff(ctx, w.Topic, w.Group, m.Receipt); err != nil {
 		w.Log.Warn("tercet: an unstarted message stays hidden until its lease expires", "id", m.ID, "error", err)
@@ -83,12 +98,7 @@ func (w *Worker) renew(ctx context.Context, m *api.Delivery, expires time.Time) 
 	for ; ctx.Err() == nil; syncutil.Sleep(ctx, min(w.Lease/3, time.Until(expires))) {
 		began := time.Now()
 		attempt, cancel := context.WithDeadline(ctx, expires)
-		err := withinExpiry(m, w.Lease, func(lease time.Duration) error {
-			if lease == 0 {
-				return nil // an extension by zero seconds would release the message, which is about to expire anyway
-			}
-			return w.Client.Extend(attempt, w.Topic, w.Group, m.Receipt, lease)
-		})
+		err := w.extend(attempt, m)
 		cancel()
 		switch {
 		case ctx.Err() != nil:
@@ -99,6 +109,16 @@ func (w *Worker) renew(ctx context.Context, m *api.Delivery, expires time.Time) 
 		}
 	}
 	return nil
+}
+
+// extend gives a message a whole lease, or what is left of its retention.
+func (w *Worker) extend(ctx context.Context, m *api.Delivery) error {
+	return withinExpiry(m, w.Lease, func(lease time.Duration) error {
+		if lease == 0 {
+			return nil // an extension by zero seconds would release the message, which is about to expire anyway
+		}
+		return w.Client.Extend(ctx, w.Topic, w.Group, m.Receipt, lease)
+	})
 }
 
 // withinExpiry calls change with the lease duration or retry delay d. If the node refuses because the message expires before d ends, it

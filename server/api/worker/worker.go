@@ -4,13 +4,11 @@ package worker
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net/http"
 	"runtime"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -31,16 +29,18 @@ const (
 	pollInterval = 250 * time.Millisecond
 	// failurePause is how long a worker waits after a failed receive.
 	failurePause = time.Second
+	// refusalInterval is the time between two reports that the group may not be created.
+	refusalInterval = 10 * time.Second
 )
 
 // A Worker runs a handler for each message of a group. Its fields have no defaults, and leases and retry delays are in whole seconds.
 type Worker struct {
 	Client       *api.Client
 	Topic, Group string
-	// PreviewPrefix is the part of Topic that a manifest leaves out.
-	PreviewPrefix string
-	// Latest makes a new group skip the stored messages.
-	Latest      bool
+	// Latest makes a new group skip the stored messages, and Earliest run them even if another group has finished them.
+	Latest, Earliest bool
+	// Gate is shared by the workers that must pause while one of them runs a message alone.
+	Gate        *Gate
 	Concurrency int
 	Lease       time.Duration
 	// ShutdownTimeout is how long handlers may continue after the worker has stopped receiving.
@@ -87,14 +87,7 @@ func (w *Worker) Run(ctx context.Context) error {
 		syncutil.Sleep(handlers, w.ShutdownTimeout)
 		abort()
 	})
-	r.running.Go(func() { w.warnWithoutDeadLetters(ctx) })
-	err := r.receive(ctx, func(m *api.Delivery) {
-		if ctx.Err() != nil {
-			r.running.Go(func() { r.giveBack(context.WithoutCancel(ctx), m) })
-		} else {
-			r.running.Go(func() { r.process(handlers, m) })
-		}
-	})
+	err := r.receive(ctx, handlers)
 	stop(nil)
 	r.running.Wait()
 	if errors.Is(context.Cause(ctx), errStuck) {
@@ -103,17 +96,9 @@ func (w *Worker) Run(ctx context.Context) error {
 	return err
 }
 
-// warnWithoutDeadLetters says nothing if the group's settings cannot be read.
-func (w *Worker) warnWithoutDeadLetters(ctx context.Context) {
-	g, err := w.Client.Group(ctx, w.Topic, w.Group)
-	if err == nil && !g.Settings.Park || hasCode(err, errs.TopicNotFound, errs.GroupNotFound) {
-		w.Log.Warn("tercet: the group keeps no dead letters, so a message that keeps failing is lost; add this line under groups in tercet.yaml",
-			"line", fmt.Sprintf("- {topic: '%s', name: '%s', maxDeliveries: 32, park: true}", strings.TrimPrefix(w.Topic, w.PreviewPrefix), w.Group))
-	}
-}
-
 func (r *run) endLeases(n int) {
 	r.leased.Add(int64(-n))
+	r.Gate.add(-n)
 	syncutil.Signal(r.leaseEnded)
 }
 
@@ -129,8 +114,9 @@ func (r *run) pause(ctx context.Context, until time.Time) {
 // letHandlersFinish yields to quick handlers, so that one request serves many of them.
 func letHandlersFinish() { runtime.Gosched() }
 
-// receive passes each message to start, which takes over one of the slots.
-func (r *run) receive(ctx context.Context, start func(*api.Delivery)) error {
+// receive polls for messages and starts them. handlers is the context of their handlers.
+func (r *run) receive(ctx, handlers context.Context) error {
+	var refusedAt time.Time
 	for connected := false; ; {
 		// A slot is free once its handler returns, so a receive overlaps the acknowledgements, unless those fall behind.
 		for int(r.leased.Load()) >= 2*r.Concurrency && ctx.Err() == nil {
@@ -141,14 +127,20 @@ func (r *run) receive(ctx context.Context, start func(*api.Delivery)) error {
 		if ctx.Err() != nil {
 			return nil
 		}
+		period := r.Gate.enter(ctx)
+		if period == nil {
+			return nil
+		}
 		next := time.Now().Add(pollInterval)
 		leave := r.Client.Leaver()
-		messages, err := r.poll(ctx, free)
+		polling, endPoll := context.WithCancel(ctx)
+		forget := context.AfterFunc(period.open, endPoll)
+		messages, err := r.poll(polling, free)
+		forget()
+		endPoll()
 		connected = connected || err == nil
-		r.leased.Add(int64(len(messages)))
-		for _, m := range messages {
-			start(m)
-		}
+		r.start(ctx, handlers, period, messages)
+		r.Gate.add(-1)
 		r.busy.release(free - len(messages))
 		switch {
 		case ctx.Err() != nil:
@@ -157,6 +149,13 @@ func (r *run) receive(ctx context.Context, start func(*api.Delivery)) error {
 			continue
 		case err == nil || hasCode(err, errs.ConcurrencyLimit, errs.UnsettledLimit, errs.Paused):
 			r.pause(ctx, next)
+		case hasCode(err, errs.Precondition): // the next apply may declare the group
+			connected = true
+			if time.Since(refusedAt) >= refusalInterval {
+				refusedAt = time.Now()
+				r.Log.Error("tercet: the worker waits for its group", "error", err)
+			}
+			syncutil.Sleep(ctx, failurePause)
 		case rejected(err) || !connected && misconfigured(err):
 			return err
 		default:
@@ -164,6 +163,29 @@ func (r *run) receive(ctx context.Context, start func(*api.Delivery)) error {
 			leave()
 			syncutil.Sleep(ctx, failurePause)
 		}
+	}
+}
+
+// start takes over a slot for each message. If one has to run alone, it closes the gate. Behind a closed gate the others are given
+// back, because they would lose a delivery if the process died.
+func (r *run) start(ctx, handlers context.Context, p *period, messages []*api.Delivery) {
+	r.leased.Add(int64(len(messages)))
+	r.Gate.add(len(messages))
+	alone := slices.IndexFunc(messages, func(m *api.Delivery) bool { return m.Header.Get(wire.HeaderRunAlone) != "" })
+	if alone >= 0 && !r.Gate.close() {
+		alone = -1
+	}
+	closed := p.open.Err() != nil
+	for i, m := range messages {
+		r.running.Go(func() {
+			if ctx.Err() == nil && (!closed || i == alone && r.awaitTurn(ctx, p.alone, m)) {
+				r.process(handlers, m)
+				return
+			}
+			r.giveBack(context.WithoutCancel(ctx), m)
+			r.busy.release(1)
+			r.endLeases(1)
+		})
 	}
 }
 

@@ -39,6 +39,8 @@ type HandlerOptions = {
     retry?: (error: unknown, metadata: Metadata) => Retry | void;
     /** Receives only this deployment's messages. */
     deploymentId?: string;
+    /** Where a worker's new group begins. Without it, the worker creates no undeclared group that would run finished jobs again. */
+    start?: "beginning" | "end";
 };
 /** A consumer group's handler. Pass it to `runWorker`, `handleCallback` or `runHandler`. */
 type Handler<Input = never> = {

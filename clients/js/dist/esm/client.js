@@ -45,12 +45,14 @@ const SIGNAL = {
         return this[CANCEL].signal;
     },
 };
-function checkOptions({ concurrency = 1, visibilityTimeoutSeconds = 1, timeoutSeconds = 1 }) {
+function checkOptions({ concurrency = 1, visibilityTimeoutSeconds = 1, timeoutSeconds = 1, start = "end" }) {
     if (!(concurrency >= 1 && visibilityTimeoutSeconds >= 1)) {
         throw new RangeError("concurrency and visibilityTimeoutSeconds must be at least 1");
     }
     if (!(timeoutSeconds > 0))
         throw new RangeError("timeoutSeconds must be above 0");
+    if (start !== "beginning" && start !== "end")
+        throw new TypeError('start must be "beginning" or "end"');
 }
 function invoke(call, handle) {
     const { metadata, headers, cancel, timeoutSeconds } = call;
@@ -94,6 +96,106 @@ function within(seconds, promise) {
     });
 }
 
+// Removes the fields that a schema drops from a JSON value, where the schema's result cannot be stored in its place.
+// Standard Schema does not describe a schema, so this watches what it reads, and tries it without fields.
+const isObject = (value) => typeof value === "object" && value !== null;
+const child = (value, key) => (isObject(value) && Object.hasOwn(value, key) ? value[key] : undefined);
+/** Returns a value with the fields that only the schema's result has, such as a generated ID. */
+function withAdded(given, result) {
+    if (Array.isArray(given))
+        return given.map((item, i) => withAdded(item, child(result, String(i))));
+    if (!isObject(given) || !isObject(result) || Array.isArray(result))
+        return given;
+    const own = Object.entries(given).map(([key, value]) => [key, withAdded(value, child(result, key))]);
+    return { ...result, ...Object.fromEntries(own) };
+}
+/** Returns a JSON text's value without the fields that a validation does not read. */
+async function withoutUnread(json, validate) {
+    const read = new Map();
+    function watch(value, path) {
+        if (!isObject(value))
+            return value;
+        for (const key of Object.keys(value))
+            value[key] = watch(value[key], `${path}/${JSON.stringify(key)}`);
+        if (Array.isArray(value))
+            return value;
+        const keys = new Set();
+        read.set(path, keys);
+        return new Proxy(value, {
+            get: (target, key) => (keys.add(key), Reflect.get(target, key)),
+            has: (target, key) => (keys.add(key), Reflect.has(target, key)),
+            getOwnPropertyDescriptor: (target, key) => (keys.add(key), Reflect.getOwnPropertyDescriptor(target, key)),
+            ownKeys: (target) => Reflect.ownKeys(target).map((key) => (keys.add(key), key)),
+        });
+    }
+    function prune(value, path) {
+        if (!isObject(value))
+            return value;
+        const kept = Object.entries(value).filter(([key]) => read.get(path)?.has(key) ?? true);
+        const fields = kept.map(([key, item]) => [key, prune(item, `${path}/${JSON.stringify(key)}`)]);
+        return Array.isArray(value) ? fields.map(([, item]) => item) : Object.fromEntries(fields);
+    }
+    // Looking through the result reads the objects that the schema has passed on as they are, unless it hides them.
+    if (hidesState(await validate(watch(JSON.parse(json), ""))))
+        read.forEach((keys, path) => keys.size === 0 && read.delete(path));
+    return prune(JSON.parse(json), "");
+}
+/**
+ * Removes the fields that the result lacks, and without which `isSame` still holds. A field of all items of an array
+ * is one attempt.
+ */
+async function withoutDiscarded(given, result, isSame) {
+    const values = new Set(partsOf(result));
+    const paths = new Set();
+    function without(value, made, path, removed) {
+        if (Array.isArray(value))
+            return value.map((item, i) => without(item, child(made, String(i)), path, removed));
+        if (!isObject(value))
+            return value;
+        return Object.fromEntries(Object.entries(value).flatMap(([key, item]) => {
+            const at = `${path}/${JSON.stringify(key)}`;
+            // A value that the result has under another name is needed, even if a default happens to equal it now.
+            if (!(isObject(made) && key in made) && !values.has(item)) {
+                paths.add(at);
+                if (at === removed)
+                    return [];
+            }
+            return [[key, without(item, child(made, key), at, removed)]];
+        }));
+    }
+    without(given, result, "", "");
+    for (const path of paths) {
+        const smaller = without(given, result, "", path);
+        if (await isSame(smaller))
+            given = smaller;
+    }
+    return given;
+}
+/** Returns a value and everything in it. */
+function partsOf(value) {
+    const parts = new Set([value]);
+    for (const part of parts) {
+        if (part instanceof Map || part instanceof Set)
+            for (const entry of part)
+                parts.add(entry);
+        else if (isObject(part) && !ArrayBuffer.isView(part))
+            for (const item of Object.values(part))
+                parts.add(item);
+    }
+    return [...parts];
+}
+/** Reports whether a comparison cannot see what a value holds, as in a closure or a class with private fields. */
+function hidesState(result) {
+    return partsOf(result).some((part) => {
+        if (!isObject(part))
+            return typeof part === "function";
+        if (Array.isArray(part) || part instanceof Date || part instanceof Map || part instanceof Set)
+            return false;
+        const isPlain = Object.getPrototypeOf(Object.getPrototypeOf(part) ?? Object.prototype) === null;
+        return !isPlain && Object.keys(part).length === 0;
+    });
+}
+
 // Converts between values and the bodies of messages. For a typed topic, a value arrives as it was sent or is refused.
 const utf8 = new TextDecoder("utf-8", { fatal: true });
 const exactUTF8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
@@ -132,36 +234,33 @@ function encode(schema, payload, storeValidated) {
 }
 /**
  * Returns the body that holds the schema's result. If the handler's validation would convert that again, it returns the
- * given values without the fields that the schema drops, or else the given body.
+ * given values with the fields that the schema adds, and without those that it drops.
  */
 async function bodyOfResult(schema, given, result, required) {
-    async function checked(value) {
+    async function checked(value, again) {
         const body = toJSON(value);
-        if (body === given && !required)
+        if (body === given && !again)
             return body;
+        if (!required && hidesState(result))
+            throw new TypeError("it cannot be compared");
         if (!isDeepStrictEqual(await validate(schema, JSON.parse(body)), result))
             throw new TypeError("a second validation changes it");
         return body;
     }
     try {
-        return await checked(result);
+        return await checked(result, required);
     }
     catch (cause) {
         const problem = "storeValidated needs a schema that accepts its own result as JSON, and leaves it as it is";
         if (required)
             throw new TypeError(`${problem}: ${Object(cause).message}`, { cause });
-        return checked(withoutDropped(JSON.parse(given), result)).catch(() => given);
     }
-}
-/** Returns a JSON value without the fields that the schema's result lacks. */
-function withoutDropped(given, result) {
-    if (Array.isArray(given))
-        return Array.isArray(result) ? given.map((item, i) => withoutDropped(item, result[i])) : given;
-    if (typeof given !== "object" || given === null || Object.prototype.toString.call(result) !== "[object Object]")
-        return given;
-    const kept = result;
-    const fields = Object.entries(given).filter(([key]) => Object.hasOwn(kept, key));
-    return Object.fromEntries(fields.map(([key, value]) => [key, withoutDropped(value, kept[key])]));
+    const isSame = (value) => checked(value, true).then(() => true, () => false);
+    const completed = withAdded(JSON.parse(given), result);
+    const body = (await isSame(completed)) ? toJSON(completed) : given;
+    // A schema that cannot be watched, because it clones its input, reads all of it.
+    const read = await withoutUnread(body, (value) => validate(schema, value)).catch(() => JSON.parse(body));
+    return toJSON(await withoutDiscarded(read, result, isSame));
 }
 function checkUnchanged(payload, arrives, dropsFields) {
     const change = findChange(payload, arrives, dropsFields);
@@ -1177,16 +1276,17 @@ let workerName;
 function groupPath(group) {
     return `${topicPath(group.topic)}/consumer/${encodeURIComponent(group.name)}`;
 }
-function receive(group, { count, wait, stop, onLeft }) {
+function receive(group, { count, waitSeconds, stop, onLeft }) {
     const headers = {
         Accept: BATCH_TYPE,
         "Tercet-Worker": (workerName ??= `${hostname().replace(/[^\w.-]/g, "-").slice(0, 80)}/${process.pid}`),
         "Vqs-Max-Messages": Math.min(count, BATCH_MAX),
         "Vqs-Visibility-Timeout-Seconds": group.leaseSeconds,
         "Vqs-Deployment-Id": group.deploymentId,
-        "Tercet-Wait-Seconds": wait ? WAIT_SECONDS : 0,
+        "Tercet-Wait-Seconds": waitSeconds,
+        "Vqs-Cursor-Fallback": group.start && (group.start === "end" ? "latest" : "earliest"),
     };
-    const request = { path: groupPath(group), headers, timeoutSeconds: (wait ? WAIT_SECONDS : 0) + 10, stop };
+    const request = { path: groupPath(group), headers, timeoutSeconds: waitSeconds + 10, stop };
     return poll(request, (data) => readFrames(data, (head, body) => toDelivery(group, head, body)), onLeft);
 }
 function toDelivery(group, head, body) {
@@ -1201,7 +1301,8 @@ function toDelivery(group, head, body) {
         consumerGroup: group.name,
         region: "iad1",
     };
-    return { receipt: required(head, "Vqs-Receipt-Handle: "), body, metadata, head };
+    const alone = field(head, "Tercet-Run-Alone: ") !== undefined;
+    return { receipt: required(head, "Vqs-Receipt-Handle: "), body, metadata, head, alone };
 }
 function required(head, label) {
     const value = field(head, label);
@@ -1450,39 +1551,6 @@ function failureOf({ message }, failures) {
     return failures.find(({ receiptHandle }) => receiptHandle === message.receipt);
 }
 
-// Warns of a consumer group that the manifest has forgotten.
-/** Reports whether a node has responded. It says nothing if the group's settings cannot be read. */
-async function warnWithoutDeadLetters({ topic, name }, signal) {
-    async function lacksDeadLetters() {
-        const path = `/v1/topics/${topicSegment(topic)}/groups/${encodeURIComponent(name)}?rates=false`;
-        try {
-            const request = { method: "GET", path, repeatable: true };
-            return await post(request, (body) => !JSON.parse(body.toString()).settings.park, signal);
-        }
-        catch (error) {
-            signal.throwIfAborted();
-            const { code } = Object(error);
-            if (code === "topic_not_found" || code === "group_not_found")
-                return true;
-            if (code === "unsupported")
-                return false; // the gateway
-            throw error;
-        }
-    }
-    const lacks = await retry(RETRY_SECONDS, lacksDeadLetters).catch(() => undefined);
-    if (lacks) {
-        console.warn(`tercet: group ${name} of topic ${topic} keeps no dead letters, so a message that keeps failing is lost.
-Add these lines under groups in tercet.yaml, and run tercet apply:
-
-  - topic: "${topic}"
-    name: "${name}"
-    maxDeliveries: 32
-    park: true
-`);
-    }
-    return lacks !== undefined;
-}
-
 // Shares a worker's slots between its handlers. A slot runs one handler at a time.
 //
 // A group with a backlog reserves free slots and receives that many messages, so no message waits in a buffer while
@@ -1495,6 +1563,9 @@ Add these lines under groups in tercet.yaml, and run tercet apply:
 //
 // A worker that receives ahead reserves no slots for a group with a backlog while its jobs are quick. It keeps a buffer
 // of as many messages as it has just finished, so that no slot waits for a receive. What stays there is handed back.
+//
+// A message whose leases keep expiring may be what kills its workers, so it runs alone. The worker ends its polls, hands
+// back every other message that has not started, and waits for the running ones.
 const REJECTED = ["unauthorized", "forbidden", "invalid_name", "invalid_header"];
 /** The receives that a group with a backlog has in flight. */
 const RECEIVES_MAX = 2;
@@ -1522,6 +1593,10 @@ class Scheduler {
     stopped = this.stopping.signal;
     /** Ends the long polls of the idle groups. It stays aborted while the worker is busy. */
     idlePolls = newController();
+    /** Ends the other receives. */
+    receives = newController();
+    /** The job that runs alone, or waits for that. */
+    alone;
     fullTicks = 0;
     fullTimer;
     /** The jobs whose leases have not ended. */
@@ -1540,8 +1615,8 @@ class Scheduler {
         this.free = this.slots = slots;
         this.receivesAhead = receivesAhead;
         this.sources = handlers.map((handler) => {
-            const { concurrency = slots, visibilityTimeoutSeconds: leaseSeconds = 60, deploymentId } = handler.options;
-            const group = { topic: handler.topic, name: handler.group, leaseSeconds, deploymentId };
+            const { concurrency = slots, visibilityTimeoutSeconds: leaseSeconds = 60, deploymentId, start } = handler.options;
+            const group = { topic: handler.topic, name: handler.group, leaseSeconds, deploymentId, start };
             const limit = Math.floor(concurrency);
             const counts = { used: 0, waiting: 0, stuck: 0, receives: 0, polls: 0, ahead: 0, completions: new Completions() };
             return { handler, group, limit, ...counts, backlog: false, pause: undefined, offerAt: 0, quietUntil: 0 };
@@ -1556,9 +1631,6 @@ class Scheduler {
         const drained = new Promise((resolve) => (this.onDrained = resolve));
         signal?.addEventListener("abort", stop);
         this.plan();
-        for (const { group } of this.sources) {
-            void warnWithoutDeadLetters(group, this.stopping.signal).then((responded) => responded && this.noteResponse());
-        }
         await stopped;
         signal?.removeEventListener("abort", stop);
         // Wait for the handlers, then cancel them, and at last release the messages of those that ignore it.
@@ -1583,6 +1655,7 @@ class Scheduler {
         this.failure = failure;
         this.health.status = "stopping";
         this.stopping.abort();
+        this.receives.abort();
         this.idlePolls.abort();
         clearTimeout(this.fullTimer);
         clearTimeout(this.bufferTimer);
@@ -1601,11 +1674,12 @@ class Scheduler {
                 this.end(job, job.lease.giveBack());
             for (const source of this.sources)
                 clearTimeout(source.pause);
-            const polling = this.leftPolls > 0 || this.sources.some((source) => source.receives > 0);
-            if (this.jobs.size === 0 && !polling)
+            if (this.jobs.size === 0 && !this.isPolling())
                 this.onDrained();
             return;
         }
+        if (this.isolate())
+            return;
         this.startWaiting();
         const alone = this.sources.length === 1;
         const busy = this.idlePolls.signal.aborted;
@@ -1644,6 +1718,29 @@ class Scheduler {
         if (this.free === 0 && mayKeepMessages)
             this.fullTimer ??= setTimeout(() => this.tickWhileFull(), FULL_TICK_MS);
     }
+    isPolling() {
+        return this.leftPolls > 0 || this.sources.some((source) => source.receives > 0);
+    }
+    /** Makes room for a job that has to run alone, and starts it. It returns false if there is none. */
+    isolate() {
+        if (this.alone && !this.jobs.has(this.alone)) {
+            this.alone = undefined;
+            this.receives = newController();
+            this.idlePolls = newController();
+        }
+        const job = (this.alone ??= this.waiting.find(({ message }) => message.alone));
+        if (!job)
+            return false;
+        job.kept = true;
+        this.receives.abort();
+        this.idlePolls.abort();
+        this.handBackWaiting(() => true);
+        if (this.waiting.includes(job) && this.jobs.size === this.waiting.length && !this.isPolling() && this.free > 0) {
+            job.source.waiting--;
+            this.startAll(this.waiting.splice(this.waiting.indexOf(job), 1));
+        }
+        return true;
+    }
     /** Receives for the groups with a backlog, in turns. It returns false if no job has just finished. */
     fillBuffer() {
         const size = this.sources.reduce((sum, source) => sum + source.completions.recent(), 0);
@@ -1667,7 +1764,7 @@ class Scheduler {
     }
     async receiveAhead(source, count) {
         source.ahead += count;
-        const messages = await this.receive(source, count, false, this.stopping.signal);
+        const messages = await this.receive(source, count, false, this.receives.signal);
         source.ahead -= count;
         source.used += messages.length;
         const bufferedAt = performance.now();
@@ -1712,12 +1809,12 @@ class Scheduler {
         this.free -= reserved;
         source.used += count;
         source.polls++;
-        const messages = await this.receive(source, count, wait, reserved ? this.stopping.signal : this.idlePolls.signal);
+        const messages = await this.receive(source, count, wait, reserved ? this.receives.signal : this.idlePolls.signal);
         this.free += reserved;
         source.used -= count - messages.length;
         source.polls--;
         const jobs = messages.map((message) => this.newJob(source, message));
-        if (reserved)
+        if (reserved && !this.alone && !messages.some(({ alone }) => alone))
             this.startAll(jobs);
         else
             jobs.forEach((job) => this.enqueue(job));
@@ -1730,7 +1827,8 @@ class Scheduler {
         source.receives++;
         try {
             const onLeft = (late) => void this.readOn(source, late);
-            messages = await receive(source.group, { count, wait, stop, onLeft });
+            const longest = this.health.connected ? WAIT_SECONDS : 1; // a short poll soon tells the health check about a connection
+            messages = await receive(source.group, { count, waitSeconds: wait ? longest : 0, stop, onLeft });
             this.noteResponse();
         }
         catch (error) {
@@ -2893,7 +2991,7 @@ function rowHeaders({ headers, generated }) {
 // A topic's definition, which types its senders and its handlers.
 const SEND_OPTIONS = ["idempotencyKey", "key", "delaySeconds", "deliverAt", "retentionSeconds", "debounce", "headers", "deploymentId"];
 const BATCH_FIELDS = ["payload", ...SEND_OPTIONS];
-const HANDLER_OPTIONS = ["timeoutSeconds", "concurrency", "visibilityTimeoutSeconds", "retry", "deploymentId"];
+const HANDLER_OPTIONS = ["timeoutSeconds", "concurrency", "visibilityTimeoutSeconds", "retry", "deploymentId", "start"];
 /** Defines a topic. With a schema, each payload is validated when it is sent, and again before it is handled. */
 function topic(name, schema, options) {
     return defineTopic({}, name, schema, options);

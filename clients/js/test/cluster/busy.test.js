@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { request } from "node:http";
 import { test } from "node:test";
-import { batchOf, call, declared, groupOf, inState, listen, proxy, range, setEnv, startProgram, startWorker, until, url } from "./support.js";
+import { batchOf, call, declared, groupOf, inState, listen, proxy, range, setEnv, startProgram, startWorker, token, until, url } from "./support.js";
 
 /** Starts a proxy that passes on the end of a poll, and counts the long polls in flight and the other receives. */
 async function watchReceives(t, refuse = () => false) {
@@ -114,4 +114,41 @@ test("it offers a free slot to the idle types first, seldom while a backlog is q
   const offersToIdle = seen.offers.filter((name) => name !== exports.name).length;
   assert(offersToIdle < 200, `the idle types got ${offersToIdle} offers during 200 jobs`);
   await until(() => seen.longPolls === 11);
+});
+
+for (const receiveAhead of [false, true]) {
+  test(`a message that may kill its worker waits for the jobs of other types, with receiveAhead ${receiveAhead}`, async (t) => {
+    const [suspects, others] = [await declared({ maxDeliveries: 2 }), await declared()];
+    const sent = await Promise.all(range(3).map((n) => suspects.send(n)));
+    const headers = { accept: "application/json", authorization: `Bearer ${token}`, "vqs-max-messages": "3", "vqs-visibility-timeout-seconds": "1" };
+    await (await fetch(`${url}/api/v3/topic/${suspects.name}/consumer/g`, { method: "POST", headers })).text();
+    await call("POST", `/v1/topics/${suspects.name}/groups/g/pause`);
+    await inState(suspects, sent[0], "ready");
+    const { ends, release, handler } = slowHandler(t, others);
+    const leased = [];
+    const count = async () => leased.push((await groupOf(suspects)).inflight + (await groupOf(others)).inflight);
+    await others.send(1);
+    startWorker(t, [handler, suspects.handler("g", count)], { receiveAhead });
+    await until(() => ends.length === 1);
+    await call("POST", `/v1/topics/${suspects.name}/groups/g/resume`);
+    await until(async () => (await groupOf(suspects)).redelivered > 0);
+    release();
+    await Promise.all(sent.map((message) => inState(suspects, message, "acknowledged")));
+    assert.deepEqual(leased, [1, 1, 1]);
+    await inState(others, await others.send(2), "acknowledged");
+  });
+}
+
+test("a handler whose group the manifest lacks waits, and the others run", async (t) => {
+  const orders = await declared();
+  await call("POST", "/v1/declarations", { declarations: [{ source: orders.name, topic: orders.name, groups: { g: {} } }] });
+  const handler = orders.handler("g", () => {});
+  const stop = startWorker(t, [handler]);
+  await inState(orders, await orders.send(1), "acknowledged");
+  await stop();
+  const warn = t.mock.method(console, "warn", () => {});
+  startWorker(t, [handler, orders.handler("renamed", () => {})], { concurrency: 1 });
+  await until(() => warn.mock.calls.some((call) => call.arguments[0].includes("name: renamed, keepGroup: g")));
+  await inState(orders, await orders.send(2), "acknowledged");
+  assert.equal((await call("GET", `/v1/topics/${orders.name}/groups`)).groups.length, 1);
 });

@@ -85,14 +85,13 @@ describe("a worker", { concurrency: true }, () => {
     assert(Math.abs(seen.tick.dueAt - seen.tick.createdAt) < 60_000 && seen.tick.signal instanceof AbortSignal);
   });
 
-  test("warns of a forgotten group, has a health check, and finishes its job after SIGTERM", async (t) => {
-    const [jobs, forgotten, health] = [await declared(), newTopic(), await closedURL(t)];
+  test("has a health check, and finishes its job after SIGTERM", async (t) => {
+    const [jobs, idle, health] = [await declared(), newTopic(), await closedURL(t)];
     const worker = startProgram(t, `runWorker(
-      ["${jobs.name}", "${forgotten.name}"].map((name) => topic(name).handler("g", () => new Promise((end) => process.stdin.on("data", end)))),
+      ["${jobs.name}", "${idle.name}"].map((name) => topic(name).handler("g", () => new Promise((end) => process.stdin.on("data", end)))),
       { healthPort: ${new URL(health).port}, onStop: () => console.log("flushed") })`);
     const { messageId } = await jobs.send(1);
-    await until(() => worker.output.includes(`- topic: "${forgotten.name}"`));
-    const state = await until(async () => (await fetch(health)).json().then((body) => body.running && body));
+    const state = await until(() => fetch(health).then((response) => response.json()).then((body) => body.running && body, () => false));
     assert.deepEqual(state, { status: "ok", running: 1, stuck: 0, connected: true });
     worker.child.kill("SIGTERM");
     await until(async () => (await fetch(health)).status === 503);

@@ -15,6 +15,7 @@ import threading
 import time
 
 from .client import BATCH_MAX, REJECTED, THROTTLED, TercetError, client, log
+from .gate import Gate
 from .jobs import Jobs
 from .message import Delivery
 from .nodes import Node
@@ -26,11 +27,15 @@ POLL_INTERVAL_SECONDS = 0.25  # between two polls that return no messages
 OFFERS_SHARE = 0.04  # of one slot's time, for all receives of idle handlers
 OFFER_INTERVAL_SECONDS_MAX = 5
 CHECK_SECONDS = 0.1
+GATE_SECONDS = 0.01  # between two checks while the gate is closed
 
 
 class Consumer:
-    def __init__(self, jobs: Jobs, rivals: int, stopping: threading.Event) -> None:
-        self.jobs, self.slots = jobs, jobs.slots
+    def __init__(
+        self, jobs: Jobs, rivals: int, gate: Gate, stopping: threading.Event
+    ) -> None:
+        self.jobs, self.slots, self.gate = jobs, jobs.slots, gate
+        self.alone: Delivery | None = None  # the message for which it closed the gate
         self.rivals = rivals  # the other handlers that compete for the worker's slots
         self.stopping = stopping
         self.poller = Poller(jobs.handler, jobs.hand_back)
@@ -46,20 +51,54 @@ class Consumer:
     def receive(self) -> None:
         """Lease messages until the worker stops, or raise a fatal error."""
         while room := min(self.jobs.wait_for_room(), BATCH_MAX):
-            if kept := self.jobs.take_kept():
-                self._start_when_free(kept, may_hand_back=False)
-            elif not self.rivals:
-                self._fill_slots(room, self._long_wait())
-            elif not self.backlog and not self.slots.busy:
-                self._poll_without_slot()
-            elif self.backlog or time.monotonic() >= self.offer_at:
-                self._fill_slots(room, 0)
-            else:
-                self.stopping.wait(CHECK_SECONDS)
+            if not self.gate.enter():
+                self.stopping.wait(GATE_SECONDS)
+                continue
+            try:
+                self._receive_once(room)
+            finally:
+                self.gate.leave()
+            if self.alone:
+                self._run_alone(self.alone)
 
     def end_poll_if_busy(self) -> None:
-        if self.slots.busy and self.polls_without_slot and self.connected:
+        busy = self.slots.busy and self.polls_without_slot and self.connected
+        if busy or self.gate.closed:
             self.poller.interrupt()
+
+    def _receive_once(self, room: int) -> None:
+        if kept := self.jobs.take_kept():
+            self._start_when_free(kept, may_hand_back=False)
+        elif not self.rivals:
+            self._fill_slots(room, self._long_wait())
+        elif not self.backlog and not self.slots.busy:
+            self._poll_without_slot()
+        elif self.backlog or time.monotonic() >= self.offer_at:
+            self._fill_slots(room, 0)
+        else:
+            self.stopping.wait(CHECK_SECONDS)
+
+    def _run_alone(self, delivery: Delivery) -> None:
+        self._wait_until_inside(1)
+        self._start_when_free(delivery, may_hand_back=False)
+        self._wait_until_inside(0)
+        self.alone = None
+        self.gate.open()
+
+    def _wait_until_inside(self, most: int) -> None:
+        while self.gate.inside() > most and not self.stopping.wait(GATE_SECONDS):
+            pass
+
+    def _admit(self, batch: list[Delivery]) -> list[Delivery]:
+        """Return the messages that may start. Behind a closed gate, those are none."""
+        alone = next((delivery for delivery in batch if delivery.alone), None)
+        if alone and self.gate.close():
+            self.alone = alone
+            self.jobs.add([alone])
+        if not self.gate.closed:
+            return batch
+        self.jobs.hand_back([d for d in batch if d is not self.alone])
+        return []
 
     def _long_wait(self) -> int:
         """A short poll soon tells the health check about a connection."""
@@ -103,7 +142,8 @@ class Consumer:
         request = self.slots.request()
         while not request.wait(CHECK_SECONDS):
             too_long = may_give_up and self.slots.full_ticks >= HAND_BACK_TICKS
-            if too_long or self.stopping.is_set():
+            shut_out = self.gate.closed and not self.alone
+            if too_long or shut_out or self.stopping.is_set():
                 break
         withdrawn = self.slots.withdraw(request)
         return not withdrawn and not self.stopping.is_set()
@@ -130,7 +170,9 @@ class Consumer:
         if batch is None:
             return [], began
         self.connected = self.ever_connected = True
-        return batch, began + (POLL_INTERVAL_SECONDS if wait else 0)
+        if batch:
+            return self._admit(batch), began
+        return [], began + (POLL_INTERVAL_SECONDS if wait else 0)
 
     def _note_outage(self, error: TercetError) -> None:
         self.connected, self.failure = False, str(error)

@@ -7,7 +7,7 @@ import re
 import threading
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, TypeVar, get_args, get_origin, get_type_hints
+from typing import Any, Literal, TypeVar, get_args, get_origin, get_type_hints
 
 from pydantic import TypeAdapter
 from vercel import queue as sdk
@@ -18,6 +18,7 @@ from .message import Delivery, Message
 
 F = TypeVar("F", bound=Callable[..., object])
 RunAsync = Callable[..., object]  # takes an asynchronous function and its argument
+Start = Literal["beginning", "end"]
 CONCURRENCY = 10
 STUCK_SECONDS = 5  # after the time limit, for a cancelled handler to clean up
 
@@ -32,6 +33,7 @@ class Handler:
     deployment: str | None
     timeout: float | None
     codec: Codec | None  # without one, the annotation selects the parser
+    start: Start | None = None
 
     def __post_init__(self) -> None:
         self.is_async = inspect.iscoroutinefunction(self.function)
@@ -108,6 +110,7 @@ def subscribe(
     lease: int = 60,
     deployment: str | None = None,
     timeout: float | None = None,
+    start: Start | None = None,
 ) -> Callable[[F], F]:
     """Register a function, synchronous or asynchronous, for a topic's messages.
 
@@ -115,8 +118,12 @@ def subscribe(
     redelivered within `lease` seconds; a running handler's lease is renewed.
     With `deployment`, a worker gets only the messages that were sent with it.
     A call that takes over `timeout` seconds is cancelled, and fails.
+    `start` says where a new group begins. Without it, a worker creates no undeclared
+    group that would run finished jobs again.
     """
-    return registrar(topic, consumer_group, concurrency, lease, deployment, timeout)
+    return registrar(
+        topic, consumer_group, concurrency, lease, deployment, timeout, start
+    )
 
 
 def registrar(
@@ -126,6 +133,7 @@ def registrar(
     lease: int,
     deployment: str | None,
     timeout: float | None,
+    start: Start | None,
     codec: Codec | None = None,
 ) -> Callable[[F], F]:
     """Check a handler's options, and return the decorator that registers it."""
@@ -135,6 +143,8 @@ def registrar(
         raise ValueError("deployment must be 1 to 256 letters, digits, - or _")
     if timeout is not None and not 0 < timeout < threading.TIMEOUT_MAX:
         raise ValueError("timeout must be a positive number of seconds, or None")
+    if start not in (None, *get_args(Start)):
+        raise ValueError('start must be "beginning", "end" or None')
     no_slots = concurrency is not None and concurrency < 1
     if no_slots or not isinstance(lease, int) or not 1 <= lease <= 3600:
         raise ValueError("concurrency must be positive, and lease 1 to 3600 seconds")
@@ -151,6 +161,7 @@ def registrar(
             deployment,
             timeout,
             codec,
+            start,
         )
         return function
 

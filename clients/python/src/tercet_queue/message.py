@@ -21,6 +21,7 @@ class Delivery:
     content_type: str
     body: bytes
     headers: dict[str, str]
+    alone: bool = False  # it may be what kills its workers
     cancelled: str = ""  # the reason
     task: asyncio.Task[Any] | None = None
 

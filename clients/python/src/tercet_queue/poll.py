@@ -39,6 +39,9 @@ class Poller:
         }
         if handler.deployment:
             self.headers["Vqs-Deployment-Id"] = handler.deployment
+        if handler.start:
+            fallback = "latest" if handler.start == "end" else "earliest"
+            self.headers["Vqs-Cursor-Fallback"] = fallback
         self.on_late = on_late  # gets what a poll that was left still brings
         self.connection = _Connection()
         self.readers: list[threading.Thread] = []  # of those polls
@@ -149,4 +152,5 @@ def _delivery(headers: dict[str, str], body: bytes) -> Delivery:
         content_type=headers["Content-Type"],
         body=body,
         headers={n: value for n, value in headers.items() if not n[0].isupper()},
+        alone="Tercet-Run-Alone" in headers,
     )

@@ -11,7 +11,7 @@ from typing_extensions import Unpack
 from . import backend, hooks
 from .client import TercetError, error_of
 from .codec import Codec
-from .handler import registrar
+from .handler import Start, registrar
 from .message import Message
 from .outgoing import JSON, Delay, Outgoing, SendOptions
 from .publish import Result
@@ -63,6 +63,7 @@ class Topic(Generic[T]):
         concurrency: int | None = None,
         lease: int = 60,
         deployment: str | None = None,
+        start: Start | None = None,
     ) -> _Decorator[T]:
         """Register a `def` or `async def` that takes the payload or a `Message`.
 
@@ -70,9 +71,8 @@ class Topic(Generic[T]):
         worker's, if that has one.
         """
         _check_name("group", group)
-        return registrar(
-            self.name, group, concurrency, lease, deployment, timeout, self._codec
-        )
+        options = concurrency, lease, deployment, timeout, start
+        return registrar(self.name, group, *options, self._codec)
 
     def send(self, payload: T, **options: Unpack[SendOptions]) -> str | None:
         """Store a message, and return its ID, or None if another region deferred it.

@@ -17,10 +17,10 @@ from contextlib import ExitStack, closing
 
 from .client import TercetError, client, full_name, log
 from .consumer import Consumer
+from .gate import Gate
 from .handler import CONCURRENCY, handlers
 from .health import serve_health
 from .jobs import Jobs
-from .manifest import check_dead_letters
 from .outbox_relay import POLL_SECONDS, Relay
 from .slots import Slots
 
@@ -102,7 +102,8 @@ class _Worker:
             Jobs(handler, limit, slots, shared or ThreadPoolExecutor(limit), cleanup)
             for handler, limit in limits.items()
         ]
-        self.consumers = [Consumer(j, rivals, self.stopping) for j in self.jobs]
+        gate = Gate(self.jobs)
+        self.consumers = [Consumer(j, rivals, gate, self.stopping) for j in self.jobs]
 
     async def serve(self) -> int:
         signal.signal(signal.SIGINT, self._on_signal)
@@ -110,7 +111,6 @@ class _Worker:
         with ExitStack() as stack:
             for jobs in self.jobs:
                 stack.enter_context(jobs.leases.renewing(jobs.handler.is_async))
-                _start(check_dead_letters, jobs.handler)
             # No daemons, which the threads that handlers start would inherit.
             receivers = [_start(self._receive, c, daemon=False) for c in self.consumers]
             if self.relay:

@@ -70,6 +70,7 @@ type receiveOptions struct {
 	parallel int
 
 	worker          bool
+	earliest        bool
 	shutdownTimeout time.Duration
 	execTimeout     time.Duration
 	rejectStatus    uint8
@@ -128,6 +129,7 @@ TERCET_URL, which overrides TERCET_SERVER, and TERCET_PREVIEW.`,
 	f.BoolVar(&o.ack, "ack", false, "acknowledge each message once it is printed")
 	f.StringVar(&o.exec, "exec", "", "shell `command` to run for each message")
 	f.BoolVar(&o.latest, "latest", false, "if the group is new, skip the messages already stored")
+	f.BoolVar(&o.earliest, "earliest", false, "if the group of a --worker is new, run the stored messages, even those that another group has finished")
 	f.Uint8Var(&o.rejectStatus, "reject-status", 0, "exit `status` with which --exec makes its message a dead letter at once, such as 65")
 	f.IntVar(&o.parallel, "parallel", 1, "`number` of concurrent requests and --exec commands; above 1, order is not kept")
 	f.BoolVar(&o.worker, "worker", false, "keep running --exec for new messages until stopped; needs --group")

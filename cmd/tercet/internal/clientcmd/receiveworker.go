@@ -25,7 +25,9 @@ func (o *receiveOptions) checkWorker(given func(flag string) bool) error {
 	var invalid problems.List
 	invalid.AddIf(!o.worker && given("shutdown-timeout"), "--shutdown-timeout needs --worker")
 	invalid.AddIf(!o.worker && given("exec-timeout"), "--exec-timeout needs --worker")
+	invalid.AddIf(!o.worker && o.earliest, "--earliest needs --worker; without it, a new group always starts with the stored messages")
 	if o.worker {
+		invalid.AddIf(o.earliest && o.latest, "--earliest and --latest exclude each other")
 		invalid.AddIf(o.execTimeout < 0, "--exec-timeout %s: must not be negative", o.execTimeout)
 		invalid.AddIf(strings.TrimSpace(o.exec) == "", "--worker needs --exec, the command that handles a message")
 		invalid.AddIf(!given("group") || o.group == "", "--worker needs --group: workers with the same group share the messages")
@@ -60,10 +62,10 @@ func (a *app) work(ctx context.Context, cl *api.Client, topic string, o *receive
 	})()
 	cl.PreferLeader()
 	w := worker.Worker{
-		Client: cl, Topic: topic, Group: o.group, Latest: o.latest,
+		Client: cl, Topic: topic, Group: o.group, Latest: o.latest, Earliest: o.earliest, Gate: new(worker.Gate),
 		Concurrency: o.parallel, Lease: o.lease, ShutdownTimeout: o.shutdownTimeout,
 		Log:     slog.New(slog.NewTextHandler(a.Err, nil)),
-		Timeout: o.execTimeout, CancelTimeout: execPatience + worker.CancelTimeoutDefault, PreviewPrefix: prefix,
+		Timeout: o.execTimeout, CancelTimeout: execPatience + worker.CancelTimeoutDefault,
 		Handle: func(job context.Context, d *api.Delivery) error {
 			job, cancel := context.WithCancel(job)
 			defer cancel()

@@ -21,6 +21,7 @@ await consume(env.CONTRACT_TOPIC, env.CONTRACT_GROUP, handler, {
   concurrency: Number(env.CONTRACT_CONCURRENCY),
   visibilityTimeoutSeconds: Number(env.CONTRACT_LEASE_SECONDS),
   shutdownTimeoutSeconds: Number(env.CONTRACT_SHUTDOWN_SECONDS),
+  start: env.CONTRACT_START,
   signal: stop.signal,
 });
 process.exit(0);

@@ -1,0 +1,83 @@
+package workers
+
+import (
+	"time"
+
+	"tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/test/harness"
+)
+
+// expireLeases leases a group's next n messages, and lets those leases expire, as if their worker had died.
+func (r *rig) expireLeases(n int) {
+	r.Helper()
+	response, err := r.admin.Receive(r.Context(), r.topic, group, api.ReceiveOptions{Max: n, Visibility: time.Second, Wait: patience})
+	r.must(err)
+	messages, err := response.All()
+	if r.must(err); len(messages) != n {
+		r.Fatalf("received %d messages, want %d", len(messages), n)
+	}
+	for _, m := range messages {
+		r.awaitState(m.ID, "ready")
+	}
+}
+
+// expectAlone returns the next call, during which the worker must hold no other message.
+func (r *rig) expectAlone() *call {
+	r.Helper()
+	c := r.next()
+	g, err := r.admin.Group(r.Context(), r.topic, group)
+	if r.must(err); g.Inflight != 1 {
+		r.Fatalf("delivery %d of message %d runs while %d messages are leased", c.count, c.number(), g.Inflight)
+	}
+	return c
+}
+
+// After a crash, only the message that kills its worker again becomes a dead letter.
+func killingJob(r *rig) {
+	r.setGroup(api.Settings{"maxDeliveries": 2, "park": true})
+	ids := []string{r.publish(0), r.publish(1), r.publish(2), r.publish(3)}
+	r.expireLeases(len(ids))
+	const culprit = 1
+	start := func() *harness.Process { return r.startWorker(settings{concurrency: 10, leaseSeconds: 4}) }
+	worker := start()
+	for range ids {
+		if c := r.expectAlone(); c.number() == culprit {
+			worker.Kill()
+			r.awaitState(ids[culprit], "parked")
+			worker = start()
+		} else {
+			c.succeed()
+		}
+	}
+	if g := r.awaitEmpty(); g.Parked != 1 || g.Acknowledged != 3 {
+		r.Errorf("%+v", g)
+	}
+}
+
+// A message with two expired leases waits for a running job. Afterwards the worker uses all its slots again.
+func suspectWaits(r *rig) {
+	r.setGroup(api.Settings{})
+	suspect := r.publish(0)
+	r.expireLeases(1)
+	r.expireLeases(1)
+	response, err := r.admin.Receive(r.Context(), r.topic, group, api.ReceiveOptions{})
+	r.must(err)
+	held, err := response.All()
+	r.must(err)
+	r.startWorker(settings{concurrency: 3})
+	running := r.expect(r.publish(1), 1)
+	r.must(r.admin.HandOff(r.Context(), r.topic, group, held[0].Receipt))
+	r.awaitState(suspect, "leased")
+	running.succeed()
+	alone := r.expectAlone()
+	if alone.id != suspect {
+		r.Fatalf("message %d runs instead", alone.number())
+	}
+	r.publish(2)
+	r.publish(3)
+	alone.succeed()
+	first, second := r.next(), r.next()
+	first.succeed()
+	second.succeed()
+	r.awaitEmpty()
+}
