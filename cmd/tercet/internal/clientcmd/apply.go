@@ -138,6 +138,14 @@ type manifestVercel struct {
 	Settings             subscriptionSettingKeys `yaml:",inline"`
 }
 
+// complete gives the subscriptions of a vercel.json all of its entry but the credentials.
+func (v *manifestVercel) complete(subs []wire.Subscription, item manifestItem, warn warnFunc) error {
+	for i := range subs {
+		subs[i].LeaseSeconds, subs[i].RetryAfterMaxSeconds, subs[i].Start = v.LeaseSeconds, v.RetryAfterMaxSeconds, v.Start
+	}
+	return errors.Join(keepGroups(subs, v.KeepGroups, item, warn), completeTriggers(subs, item, warn))
+}
+
 // completeTriggers gives the subscriptions of a vercel.json the settings of its entry that their
 // triggers omit.
 func completeTriggers(subs []wire.Subscription, item manifestItem, warn warnFunc) error {
@@ -245,9 +253,8 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 		for j := range more {
 			more[j].Topic = prefix + more[j].Topic
 		}
-		invalid.Add(keepGroups(more, v.KeepGroups, item, warn))
+		invalid.Add(v.complete(more, item, warn))
 		want.addRoutes(v.DeploymentID, v.App, more...)
-		invalid.Add(completeTriggers(more, item, warn))
 		token, err := v.BearerToken.read(dir, getenv, userfile.Secret)
 		invalid.AddIf(err != nil, "%s:%d: bearerToken: %w", file, v.BearerToken.line, err)
 		signing, err := v.Secret.read(dir, getenv, userfile.Secret)
@@ -255,8 +262,7 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 		headers, err := v.Headers.read(file, dir, getenv)
 		invalid.Add(err)
 		for j := range more {
-			more[j].Headers, more[j].LeaseSeconds = headers, v.LeaseSeconds
-			more[j].BearerToken, more[j].Secret, more[j].RetryAfterMaxSeconds, more[j].Start = token, signing, v.RetryAfterMaxSeconds, v.Start
+			more[j].Headers, more[j].BearerToken, more[j].Secret = headers, token, signing
 			item.label = groupLabel(more[j].Topic, more[j].ConsumerGroup)
 			want.subscriptionItems = append(want.subscriptionItems, item)
 		}
@@ -405,7 +411,8 @@ nothing and exits 4 if it would itself repeat or strand messages, unless the fil
 It then creates and updates topics, groups, subscriptions and schedules to match a YAML file, which can also refer
 to a vercel.json. Applying the same file again changes nothing, and neither does a file with an invalid item.
 --prune deletes the subscriptions and schedules that have the file's source and are no longer in it, and
-never a topic or a group. A deployment keeps its subscriptions until it has been idle for 15 minutes.
+never a topic or a group. A setting that the file had set, and no longer names, returns to its default.
+A deployment keeps its subscriptions until it has been idle for 15 minutes.
 With TERCET_PREVIEW set, the source, topics and schedules get the prefix of that preview.
 docs/manifests.md describes the format.`,
 		Example: cli.Examples(`

@@ -12,9 +12,6 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// The node plans subscriptions, whose sources it knows. A polling group has no owner, so its plan needs only the
-// manifest and the topic's groups, which nodes of every release can list.
-
 const planPageSize = 1000
 
 // announceGroups prints what each new polling group will replay or skip. It reports whether one of them repeats
@@ -72,7 +69,7 @@ func (p *planner) planPollingGroup(ctx context.Context, c *settingsChange) (find
 		Fix: "to skip the stored messages, write `start: end` in its entry"}
 	if c.givenStart == "end" {
 		note.Message = fmt.Sprintf("group %s skips %s, because of `start: end`", name, stored)
-		note.Fix = "to deliver them, write `start: beginning`; if the group was renamed, keep its old name"
+		note.Fix = "to deliver them, write `start: beginning`; if the group was renamed, give its former name as `keepGroup`"
 	}
 	if c.givenStart != "" {
 		return []wire.Finding{note}, nil
@@ -88,9 +85,9 @@ func (p *planner) planPollingGroup(ctx context.Context, c *settingsChange) (find
 		if finished != "" {
 			findings = append(findings, wire.Finding{Severity: wire.SeverityError,
 				Message: fmt.Sprintf("group %s runs %s again, after group %s", name, finished, routefile.Label(other.Name)),
-				Fix: fmt.Sprintf("if the group was renamed, keep `name: %q` in its entry, and that name in the worker; "+
+				Fix: fmt.Sprintf("if the group was renamed, add `keepGroup: %s` to its entry; "+
 					"for a new service, add `start: end` to skip the stored messages, or `start: beginning` to run them",
-					other.Name)})
+					routefile.Label(other.Name))})
 		}
 	}
 	if findings == nil {

@@ -42,7 +42,7 @@ func (s site) groupShows(group, want string) {
 func TestPollingGroupRenamed(t *testing.T) {
 	s := newWorkerSite(t)
 	s.refuses(workerManifest("new"), `stdin:3: topic "orders": group new runs 2 stored messages again, after group old`,
-		`name: "old"`, "start: end", "start: beginning")
+		"`keepGroup: old`", "start: end", "start: beginning")
 	s.apply(workerManifest("new, start: null"), "", false, "REFUSED")
 	s.groupShows("new", "group_not_found")
 	s.passes(workerManifest("old", "added"), "group added starts with 3 stored messages")

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -11,18 +13,24 @@ import (
 
 	"tercet.dev/tercet/internal/input/userfile"
 	"tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/wire"
 )
 
-// A LocalManifest is what `tercet dev` applies of a manifest: its topics, groups and schedules.
+// A LocalManifest is what `tercet dev` applies of a manifest: its topics, groups and schedules, and the settings of its
+// triggers.
 type LocalManifest struct {
 	// HasGroups and HasSubscriptions report whether the file declares any.
 	HasGroups, HasSubscriptions bool
 
 	want desired
+	// vercel is the entry of the file of triggers, if there is one.
+	vercel     *manifestVercel
+	vercelItem manifestItem
 }
 
-// ReadLocalManifest reads and checks those parts. It skips the subscriptions, whose URLs, secrets and variables are production's.
-func ReadLocalManifest(file string, getenv func(string) (string, bool), warn warnFunc) (*LocalManifest, error) {
+// ReadLocalManifest reads and checks those parts. It skips what belongs to production: the subscriptions, and the URLs, secrets and
+// deployment IDs. triggers is the file of triggers of --app, or empty, and deployment is that application's ID.
+func ReadLocalManifest(file, triggers, deployment string, getenv func(string) (string, bool), warn warnFunc) (*LocalManifest, error) {
 	text, err := userfile.Read(file)
 	if err != nil {
 		return nil, err
@@ -33,13 +41,20 @@ func ReadLocalManifest(file string, getenv func(string) (string, bool), warn war
 	}
 	root = cmp.Or(root, &yaml.Node{Kind: yaml.MappingNode})
 	var local LocalManifest
-	for i := len(root.Content) - 2; i >= 0 && root.Kind == yaml.MappingNode; i -= 2 {
-		switch root.Content[i].Value {
-		case "subscriptions", "vercel":
-			local.HasSubscriptions = local.HasSubscriptions || len(root.Content[i+1].Content) > 0
-			fallthrough
-		case "source", "strict", "handOver":
-			root.Content = slices.Delete(root.Content, i, i+2)
+	removeKeys(root, "source", "strict", "handOver")
+	subscriptions, entries := valueOf(root, "subscriptions"), valueOf(root, "vercel")
+	local.HasSubscriptions = len(subscriptions.Content)+len(entries.Content) > 0
+	if removeKeys(root, "subscriptions"); triggers == "" {
+		removeKeys(root, "vercel")
+	} else {
+		for _, s := range subscriptions.Content {
+			warn("note: %s:%d: this subscription is not applied, because its URL is production's; only the triggers of %s are pushed", file, s.Line, triggers)
+		}
+		for _, entry := range entries.Content {
+			removeKeys(entry, "app", "deploymentId", "bearerToken", "headers", "secret")
+		}
+		for _, schedule := range valueOf(root, "schedules").Content {
+			removeKeys(schedule, "deploymentId")
 		}
 	}
 	m := manifest{Source: DevSource}
@@ -54,10 +69,57 @@ func ReadLocalManifest(file string, getenv func(string) (string, bool), warn war
 	if err := root.Decode(&nodes); err != nil {
 		return nil, err
 	}
+	for i := 0; i < len(m.Schedules) && triggers != ""; i++ {
+		m.Schedules[i].DeploymentID = deployment
+	}
+	for i := range m.Vercel {
+		v := &m.Vercel[i]
+		v.File = cmp.Or(v.File, "vercel.json")
+		item := newManifestItem(file, &nodes.Vercel[i], v.File)
+		if local.vercel == nil && sameFile(relativeTo(filepath.Dir(file), userfile.ExpandHome(v.File, getenv)), triggers) {
+			local.vercel, local.vercelItem = v, item
+		} else {
+			warn("note: %s:%d: this entry is not applied: only the first one for %s is", file, item.line, triggers)
+		}
+	}
 	settings, settingsErr := readSettings(file, prefix, &m, &nodes)
 	schedules, schedulesErr := readSchedules(file, m.Source, &m, &nodes, warn)
 	local.HasGroups, local.want = len(m.Groups) > 0, desired{source: m.Source, settings: settings, schedules: schedules}
 	return &local, errors.Join(settingsErr, schedulesErr)
+}
+
+// valueOf returns the value of a mapping's key, or an empty node.
+func valueOf(mapping *yaml.Node, key string) *yaml.Node {
+	for i := 0; i+1 < len(mapping.Content) && mapping.Kind == yaml.MappingNode; i += 2 {
+		if value := mapping.Content[i+1]; mapping.Content[i].Value == key {
+			return cmp.Or(value.Alias, value)
+		}
+	}
+	return new(yaml.Node)
+}
+
+// removeKeys removes keys from a mapping.
+func removeKeys(node *yaml.Node, keys ...string) {
+	node = cmp.Or(node.Alias, node)
+	for i := len(node.Content) - 2; i >= 0 && node.Kind == yaml.MappingNode; i -= 2 {
+		if slices.Contains(keys, node.Content[i].Value) {
+			node.Content = slices.Delete(node.Content, i, i+2)
+		}
+	}
+}
+
+func sameFile(a, b string) bool {
+	first, errA := os.Stat(a)
+	second, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(first, second)
+}
+
+// CompleteTriggers gives the subscriptions of the file of triggers the settings of its entry.
+func (m *LocalManifest) CompleteTriggers(subs []wire.Subscription, warn warnFunc) error {
+	if m.vercel == nil {
+		return nil
+	}
+	return m.vercel.complete(subs, m.vercelItem, warn)
 }
 
 // Apply makes the changes, deletes the schedules that an earlier version of the file had, and notes each change.

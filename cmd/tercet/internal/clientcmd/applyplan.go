@@ -37,12 +37,25 @@ type planner struct {
 	storedSchedules []wire.Schedule
 	// unplanned is set if the node gave no complete plan.
 	unplanned bool
+	declared  declarations
+	// forgets is set if the source's topics and groups that the manifest lacks leave the record. removed resets their settings.
+	forgets bool
+	removed []settingsChange
 }
 
 // plan completes p.settings and returns the changes to schedules.
 func (p *planner) plan(ctx context.Context) ([]scheduleChange, error) {
+	if err := p.readDeclarations(ctx); err != nil {
+		return nil, err
+	}
 	for i := range p.settings {
-		if err := p.settings[i].plan(ctx, p.cl); err != nil {
+		c := &p.settings[i]
+		if c.alias != "" {
+			if err := p.checkKeptGroup(ctx, c); err != nil {
+				return nil, err
+			}
+		}
+		if err := p.planSettings(ctx, c); err != nil {
 			return nil, err
 		}
 	}
@@ -64,7 +77,38 @@ func (p *planner) plan(ctx context.Context) ([]scheduleChange, error) {
 		}
 		c.item.warn(p.warn, append(c.nameWarnings(), warnings...)...)
 	}
-	return p.planSchedules(ctx)
+	schedules, err := p.planSchedules(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return schedules, p.planRemoved(ctx)
+}
+
+// topics returns the manifest's topics and patterns.
+func (p *planner) topics() (topics []string) {
+	for i := range p.settings {
+		topics = append(topics, p.settings[i].Topic)
+	}
+	for i := range p.subscriptions {
+		topics = append(topics, p.subscriptions[i].Topic)
+	}
+	for i := range p.schedules {
+		topics = append(topics, p.schedules[i].Topic)
+	}
+	return topics
+}
+
+// usesTopic reports whether the manifest has a topic, or one that matches a pattern.
+func (p *planner) usesTopic(pattern string) bool {
+	return slices.ContainsFunc(p.topics(), func(topic string) bool {
+		return topic == pattern || push.Matches(topic, pattern) || push.Matches(pattern, topic)
+	})
+}
+
+// keepsStoredTopic reports whether the manifest has a topic of its source's subscriptions or schedules.
+func (p *planner) keepsStoredTopic() bool {
+	return slices.ContainsFunc(p.stored, func(s wire.Subscription) bool { return p.usesTopic(s.Topic) }) ||
+		slices.ContainsFunc(p.storedSchedules, func(s wire.Schedule) bool { return p.usesTopic(s.Topic) })
 }
 
 // planned returns the manifest's entry for a topic or group, or nil.
@@ -101,12 +145,6 @@ func (p *planner) checkSubscriptions(ctx context.Context) ([]wire.Subscription, 
 	for i, s := range p.subscriptions {
 		item := p.subscriptionItems[i]
 		out, err := p.cl.CreateSubscription(ctx, s, true)
-		if _, trigger := item.values["app"]; trigger && err != nil && strings.Contains(err.Error(), "park needs maxDeliveries") {
-			item.warn(p.warn, "park does not apply: until the nodes are upgraded, it needs maxDeliveries beside it or in the trigger")
-			s.Park, s.ParkedRetentionSeconds = false, nil
-			p.subscriptions[i] = s
-			out, err = p.cl.CreateSubscription(ctx, s, true)
-		}
 		if err != nil {
 			return nil, item.errorf("%w", err)
 		}

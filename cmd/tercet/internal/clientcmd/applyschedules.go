@@ -12,7 +12,6 @@ import (
 	"tercet.dev/tercet/internal/input/problems"
 	"tercet.dev/tercet/internal/input/userfile"
 	"tercet.dev/tercet/server/api"
-	"tercet.dev/tercet/server/push"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -122,21 +121,7 @@ func (c *scheduleChange) text() string {
 // announceSchedules reports whether the manifest would delete or replace a schedule while it has none of its source's
 // topics. It then probably belongs to another application, as when two projects have folders of the same name.
 func (p *planner) announceSchedules(strict bool) (collides bool) {
-	var topics []string
-	for i := range p.settings {
-		topics = append(topics, p.settings[i].Topic)
-	}
-	for i := range p.subscriptions {
-		topics = append(topics, p.subscriptions[i].Topic)
-	}
-	for i := range p.schedules {
-		topics = append(topics, p.schedules[i].Topic)
-	}
-	keeps := func(old string) bool {
-		return slices.ContainsFunc(topics, func(topic string) bool { return push.Matches(topic, old) || push.Matches(old, topic) })
-	}
-	if len(topics) == 0 || slices.ContainsFunc(p.stored, func(s wire.Subscription) bool { return keeps(s.Topic) }) ||
-		slices.ContainsFunc(p.storedSchedules, func(s wire.Schedule) bool { return keeps(s.Topic) }) {
+	if len(p.topics()) == 0 || p.keepsStoredTopic() {
 		return false
 	}
 	for _, old := range p.storedSchedules {

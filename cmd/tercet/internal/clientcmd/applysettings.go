@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"tercet.dev/tercet/cmd/tercet/internal/project/vercel"
@@ -25,14 +26,14 @@ type manifestTopic struct {
 }
 
 type manifestGroup struct {
-	Topic    string           `yaml:"topic"`
-	Name     string           `yaml:"name"`
-	Start    string           `yaml:"start"`
-	Settings groupSettingKeys `yaml:",inline"`
+	Topic     string           `yaml:"topic"`
+	Name      string           `yaml:"name"`
+	Start     string           `yaml:"start"`
+	KeepGroup string           `yaml:"keepGroup"`
+	Settings  groupSettingKeys `yaml:",inline"`
 }
 
-// A settingsChange is what `tercet apply` does to one topic or group. Settings that the manifest does
-// not name keep their values, and nothing is ever deleted.
+// A settingsChange is what `tercet apply` does to one topic or group. It never deletes one.
 type settingsChange struct {
 	Change string `json:"change"`
 	Topic  string `json:"topic"`
@@ -42,6 +43,10 @@ type settingsChange struct {
 	Fields []string `json:"fields,omitempty"`
 
 	item manifestItem
+	// alias is the name of an entry with keepGroup, by which its consumers know Group.
+	alias string
+	// named has the settings of the entry itself.
+	named wire.DeclaredSettings
 	// given is applied before the subscriptions, and deferred after them.
 	given, deferred api.Settings
 	// start is where a new group begins. givenStart is empty unless the group's own entry says so.
@@ -66,6 +71,10 @@ func readSettings(file, prefix string, m *manifest, nodes *manifestNodes) (chang
 				invalid.Add(c.item.errorf("deadLetterTopic must differ from the group's own topic"))
 			}
 		}
+		c.named = wire.DeclaredSettings{}
+		for name, value := range c.given {
+			c.named[name] = jsonOf(value)
+		}
 		key := [2]string{c.Topic, c.Group}
 		switch {
 		case !named:
@@ -87,6 +96,15 @@ func readSettings(file, prefix string, m *manifest, nodes *manifestNodes) (chang
 			invalid.Add(item.errorf("start is %q; write `start: beginning` or `start: end`", g.Start))
 		}
 		c := settingsChange{Topic: g.Topic, Group: g.Name, item: item, start: wire.Start{At: g.Start}, givenStart: g.Start}
+		if kept := groupOfFile(g.KeepGroup); kept != "" && kept != g.Name {
+			c.Group, c.alias = kept, g.Name
+			if !push.Matches("*", c.Group) || !push.Matches("*", c.alias) {
+				invalid.Add(item.errorf("keepGroup and name need up to %d characters from A-Z a-z 0-9 _ -", limits.NameBytesMax))
+			}
+			if slices.ContainsFunc(changes, func(o settingsChange) bool { return o.Topic == c.Topic && o.alias == c.alias }) {
+				invalid.Add(item.errorf("defined twice"))
+			}
+		}
 		add(c, settings.Groups, g.Topic != "" && g.Name != "", "topic: TOPIC and name: GROUP")
 	}
 	return changes, invalid.Err()
@@ -112,22 +130,24 @@ func ownSettings(ctx context.Context, cl *api.Client, topic, group string) (own 
 	return own, err
 }
 
-// plan compares the entry with the cluster and checks the result. It changes nothing.
-func (c *settingsChange) plan(ctx context.Context, cl *api.Client) error {
+// planSettings compares an entry with the cluster and checks the result. It changes nothing.
+func (p *planner) planSettings(ctx context.Context, c *settingsChange) error {
 	var err, invalid error
 	if c.Group == "" {
 		var t wire.Topic
-		t, err = cl.Topic(ctx, c.Topic)
+		t, err = p.cl.Topic(ctx, c.Topic)
 		settings.Topics.Copy(&c.topic, &t.Settings)
 		old := c.topic
+		p.reset(c, settings.Topics, &old)
 		invalid = cmp.Or(c.patch(settings.Topics, &c.topic, new(wire.TopicSettings)), settings.CheckTopic(&old, &c.topic))
 		c.deferSettings(settings.Topics, &old, &c.topic)
 	} else {
-		c.group, err = ownSettings(ctx, cl, c.Topic, c.Group)
+		c.group, err = ownSettings(ctx, p.cl, c.Topic, c.Group)
 		if errors.Is(err, errs.Of(errs.Unsupported)) && c.deadLetterTopic() != "" {
 			err = fmt.Errorf("deadLetterTopic: %w", err)
 		}
 		old := c.group
+		p.reset(c, settings.Groups, &old)
 		invalid = cmp.Or(c.patch(settings.Groups, &c.group, new(wire.GroupSettings)), settings.CheckGroup(&old, &c.group))
 		if err == nil {
 			c.deferSettings(settings.Groups, &old, &c.group)
@@ -216,6 +236,9 @@ func (c *settingsChange) text() string {
 	head := signs[c.Change] + " topic " + c.Topic
 	if c.Group != "" {
 		head = signs[c.Change] + " group " + c.Topic + " " + c.Group
+	}
+	if c.alias != "" {
+		head += ", for consumers named " + c.alias
 	}
 	return strings.Join(append([]string{head}, c.Fields...), "\n    ") + "\n"
 }

@@ -23,11 +23,12 @@ func (s Applied) kind() string         { return s.Change }
 
 // execute makes the planned changes, in an order in which none harms a later one:
 //
-//  1. topics and groups, except the settings that deferSettings holds back;
+//  1. the record of topics and groups, and then those, except the settings that deferSettings holds back;
 //  2. the application's record, and subscriptions;
 //  3. the remaining settings;
 //  4. schedules, whose ticks now have their subscriptions;
-//  5. pruning, once no schedule publishes for the old deployment.
+//  5. pruning, once no schedule publishes for the old deployment;
+//  6. the settings of removed entries, and the record again.
 func (p *planner) execute(ctx context.Context, schedules []scheduleChange, dryRun bool, tell func(step) error) error {
 	perform := func(s step, apply func(context.Context, *api.Client) error) error {
 		if !dryRun {
@@ -36,6 +37,11 @@ func (p *planner) execute(ctx context.Context, schedules []scheduleChange, dryRu
 			}
 		}
 		return tell(s)
+	}
+	if !dryRun {
+		if err := p.declare(ctx, false); err != nil {
+			return err
+		}
 	}
 	for i := range p.settings {
 		if err := perform(&p.settings[i], p.settings[i].apply); err != nil {
@@ -79,7 +85,15 @@ func (p *planner) execute(ctx context.Context, schedules []scheduleChange, dryRu
 			return err
 		}
 	}
-	return nil
+	for i := range p.removed {
+		if err := perform(&p.removed[i], p.removed[i].apply); err != nil {
+			return err
+		}
+	}
+	if dryRun {
+		return nil
+	}
+	return p.declare(ctx, true)
 }
 
 // narrowerFirst orders subscriptions so that none takes messages that are meant for a later one.

@@ -34,6 +34,9 @@ var wordPattern = regexp.MustCompile(`\w+`)
 // errorf returns an error at the line of the first key that its text mentions, or else of the entry.
 func (m manifestItem) errorf(format string, args ...any) error {
 	err, line := fmt.Errorf(format, args...), m.line
+	if m.file == "" { // the manifest no longer has it
+		return fmt.Errorf("%s: %w", m.label, err)
+	}
 	for _, word := range wordPattern.FindAllString(err.Error(), -1) {
 		if value, ok := m.values[word]; ok {
 			line = value.Line

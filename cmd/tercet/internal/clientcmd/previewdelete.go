@@ -84,6 +84,11 @@ func (a *app) deletePreview(ctx context.Context, cl *api.Client, name, again, fi
 			return err
 		}
 	}
+	if unconfirmed == nil {
+		if err := forgetDeclarations(ctx, cl, prefix); err != nil {
+			return err
+		}
+	}
 	if len(users)+len(topics) == 0 {
 		return cli.WithExit(cli.ExitNotFound, fmt.Errorf("there is no preview %q: nothing that the token shows starts with %s", name, prefix))
 	}

@@ -18,6 +18,7 @@ import (
 	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/server/wire/preview"
 )
 
@@ -51,10 +52,32 @@ func (o *devOptions) checkApp(getenv func(string) (string, bool)) error {
 	if err != nil {
 		return fmt.Errorf("--vercel-json: %w", err)
 	}
-	return nil
+	_, _, err = o.readApp(getenv, func(string, ...any) {})
+	return err
 }
 
-// followVercel runs the application, and keeps the subscriptions what the vercel.json says, until ctx ends.
+// readApp returns the subscriptions of the application's triggers, and its manifest if it has one.
+func (o *devOptions) readApp(getenv func(string) (string, bool), warn func(string, ...any)) ([]wire.Subscription, *clientcmd.LocalManifest, error) {
+	subs, err := clientcmd.ReadVercel(o.vercelJSON, o.app, o.deployment, devSource, warn)
+	if err != nil || !exists(o.appManifest()) {
+		return subs, nil, err
+	}
+	m, err := clientcmd.ReadLocalManifest(o.appManifest(), o.vercelJSON, o.deployment, getenv, warn)
+	if err != nil {
+		return nil, nil, err
+	}
+	return subs, m, m.CompleteTriggers(subs, warn)
+}
+
+// appManifest returns the manifest beside the file of triggers, or else the one in the working directory.
+func (o *devOptions) appManifest() string {
+	if beside := filepath.Join(filepath.Dir(o.vercelJSON), manifestFile); exists(beside) {
+		return beside
+	}
+	return manifestFile
+}
+
+// followVercel runs the application, and keeps the cluster what the vercel.json and the manifest say, until ctx ends.
 func (a *app) followVercel(ctx context.Context, cl *api.Client, o devOptions) {
 	secret, err := signingSecret(o.secretFile())
 	if err != nil {
@@ -65,7 +88,7 @@ func (a *app) followVercel(ctx context.Context, cl *api.Client, o devOptions) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	running.Go(func() { a.runApp(ctx, o, o.appVariables(cl.Servers(), secret)) })
-	a.followFile(ctx, o.vercelJSON, "the subscriptions stay as they are until the file changes", func() error {
+	a.followFiles(ctx, []string{o.vercelJSON, o.appManifest()}, "the subscriptions stay as they are until the file changes", func() error {
 		return a.applyVercel(ctx, cl, o, secret)
 	})
 }
@@ -84,9 +107,12 @@ func signingSecret(file string) (string, error) {
 	return strings.TrimSpace(string(secret)), err
 }
 
-// applyVercel makes the subscriptions what the vercel.json says now.
+// applyVercel makes the cluster what the vercel.json and the manifest say now.
 func (a *app) applyVercel(ctx context.Context, cl *api.Client, o devOptions, secret string) error {
-	subs, err := clientcmd.ReadVercel(o.vercelJSON, o.app, o.deployment, devSource, a.Note)
+	subs, manifest, err := o.readApp(a.Getenv, a.Note)
+	if err == nil && manifest != nil {
+		err = manifest.Apply(ctx, cl, a.Note)
+	}
 	if err != nil {
 		return err
 	}

@@ -67,10 +67,11 @@ are applied before it starts and whenever that file changes, but never its subsc
 the worker has 40 seconds to finish, or until a second Ctrl-C.
 
 With --app, messages are pushed to a local application instead: each function with a queue trigger in
-tercet.triggers.json or vercel.json gets the messages of its topic. Failed pushes are printed, and messages
-that keep failing become dead letters. COMMAND then runs the application, with TERCET_URL, PORT and
-TERCET_WEBHOOK_SECRET set, and WEBHOOK_SECRET unless its helper reads the former. Without a COMMAND, the
-one that starts it is printed.
+tercet.triggers.json or vercel.json gets the messages of its topic, with the settings of that file's entry
+in tercet.yaml. The manifest's topics, groups and schedules are applied too. Failed pushes are printed, and
+messages that keep failing become dead letters. COMMAND then runs the application, with TERCET_URL, PORT
+and TERCET_WEBHOOK_SECRET set, and WEBHOOK_SECRET unless its helper reads the former. Without a COMMAND,
+the one that starts it is printed.
 
 With --regions, each region gets a cluster, and the clusters fail over to each other. Each further region
 uses the previous one's ports + 10 and a subdirectory of --data. --app applies to the first.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -43,13 +44,19 @@ func (a *app) follow(ctx context.Context, cluster *local.Cluster, o devOptions, 
 	}
 }
 
-// followFile calls apply for each version of a file, until ctx ends. meanwhile is printed with an error that only an edit can fix.
-func (a *app) followFile(ctx context.Context, file, meanwhile string, apply func() error) {
-	var done *string
+// followFiles calls apply for each version of the files while the first one exists, until ctx ends. meanwhile is printed with an error
+// that only an edit can fix.
+func (a *app) followFiles(ctx context.Context, files []string, meanwhile string, apply func() error) {
+	var done []string
 	for {
 		// The whole content is compared: editors replace files, and times are coarse.
-		if data, err := os.ReadFile(file); err == nil && (done == nil || *done != string(data)) {
-			done = new(string(data))
+		contents := make([]string, len(files))
+		for i, file := range files {
+			data, _ := os.ReadFile(file) // apply reports the error
+			contents[i] = string(data)
+		}
+		if exists(files[0]) && !slices.Equal(done, contents) {
+			done = contents
 			err := apply()
 			switch code := cli.ExitCode(err); {
 			case err == nil || ctx.Err() != nil:

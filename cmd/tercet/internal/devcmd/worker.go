@@ -18,7 +18,7 @@ func (o *devOptions) checkWorker(getenv func(string) (string, bool)) error {
 	}
 	pushed := slices.ContainsFunc([]string{o.vercelJSON, triggersFile, vercelFile}, hasTriggers)
 	if exists(manifestFile) {
-		m, err := clientcmd.ReadLocalManifest(manifestFile, getenv, func(string, ...any) {})
+		m, err := clientcmd.ReadLocalManifest(manifestFile, "", "", getenv, func(string, ...any) {})
 		if err != nil || m.HasGroups {
 			return err
 		}
@@ -40,11 +40,10 @@ func (a *app) followManifest(ctx context.Context, cl *api.Client, o devOptions) 
 		running.Go(func() { a.runApp(ctx, o, variables) })
 	})
 	if !exists(manifestFile) {
-		a.Note("there is no %s, so groups have no dead letters; `tercet init --worker` writes one", manifestFile)
 		start()
 	}
-	a.followFile(ctx, manifestFile, "waiting for the file to change", func() error {
-		m, err := clientcmd.ReadLocalManifest(manifestFile, a.Getenv, a.Note)
+	a.followFiles(ctx, []string{manifestFile}, "waiting for the file to change", func() error {
+		m, err := clientcmd.ReadLocalManifest(manifestFile, "", "", a.Getenv, a.Note)
 		if err == nil {
 			err = m.Apply(ctx, cl, a.Note)
 		}
