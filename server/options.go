@@ -1,8 +1,8 @@
 package server
 
 import (
-	"context"
 	"cmp"
+	"context"
 	"crypto/tls"
 	"net/http"
 	"time"
