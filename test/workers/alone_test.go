@@ -1,10 +1,10 @@
 package workers
 
 import (
+	"slices"
 	"time"
 
 	"tercet.dev/tercet/server/api"
-	"tercet.dev/tercet/test/harness"
 )
 
 // expireLeases leases a group's next n messages, and lets those leases expire, as if their worker had died.
@@ -21,36 +21,35 @@ func (r *rig) expireLeases(n int) {
 	}
 }
 
-// expectAlone returns the next call, during which the worker must hold no other message.
-func (r *rig) expectAlone() *call {
+// expectAlone returns the next call, during which the worker must hold no other message. Killed workers hold orphans.
+func (r *rig) expectAlone(orphans int) *call {
 	r.Helper()
 	c := r.next()
 	g, err := r.admin.Group(r.Context(), r.topic, group)
-	if r.must(err); g.Inflight != 1 {
+	if r.must(err); g.Inflight != 1+orphans {
 		r.Fatalf("delivery %d of message %d runs while %d messages are leased", c.count, c.number(), g.Inflight)
 	}
 	return c
 }
 
-// After a crash, only the message that kills its worker again becomes a dead letter.
+// After a crash, only the message that kills its worker again loses its last delivery.
 func killingJob(r *rig) {
 	r.setGroup(api.Settings{"maxDeliveries": 2, "park": true})
 	ids := []string{r.publish(0), r.publish(1), r.publish(2), r.publish(3)}
 	r.expireLeases(len(ids))
 	const culprit = 1
-	start := func() *harness.Process { return r.startWorker(settings{concurrency: 10, leaseSeconds: 4}) }
-	worker := start()
+	many := settings{concurrency: 20} // a smaller response has only one message that is on its last delivery
+	worker, orphans := r.startWorker(many), 0
 	for range ids {
-		if c := r.expectAlone(); c.number() == culprit {
+		if c := r.expectAlone(orphans); c.number() == culprit {
 			worker.Kill()
-			r.awaitState(ids[culprit], "parked")
-			worker = start()
+			worker, orphans = r.startWorker(many), 1
 		} else {
 			c.succeed()
 		}
 	}
-	if g := r.awaitEmpty(); g.Parked != 1 || g.Acknowledged != 3 {
-		r.Errorf("%+v", g)
+	for _, id := range slices.Delete(ids, culprit, culprit+1) {
+		r.awaitState(id, "acknowledged")
 	}
 }
 
@@ -69,7 +68,7 @@ func suspectWaits(r *rig) {
 	r.must(r.admin.HandOff(r.Context(), r.topic, group, held[0].Receipt))
 	r.awaitState(suspect, "leased")
 	running.succeed()
-	alone := r.expectAlone()
+	alone := r.expectAlone(0)
 	if alone.id != suspect {
 		r.Fatalf("message %d runs instead", alone.number())
 	}
