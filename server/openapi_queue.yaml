@@ -328,7 +328,8 @@ components:
       schema: {type: string}
       description: >-
         The receiver's HOST/PID, for the console and message timelines: up to 100 ASCII letters, digits and `._-/`.
-        Any other value is ignored.
+        Any other value is ignored. Without Vqs-Cursor-Fallback, a receive with this header gets 412 instead of creating
+        an undeclared group that would replay acknowledged messages on a topic whose groups a manifest declares.
     maxConcurrency:
       name: Vqs-Max-Concurrency
       in: header
