@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/raft/nodetest"
@@ -29,7 +30,7 @@ func (g largeGroup) do(c proto.Command) raft.Reply {
 
 // fill leaves a million retries that expire in an hour.
 func (g largeGroup) fill(ordered bool) {
-	g.do(&proto.GroupSet{Topic: "s", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 5, Park: true, Ordered: ordered}})
+	g.do(&proto.GroupSet{Topic: "s", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 5, Park: settings.On, Ordered: ordered}})
 	for batch := range 1000 {
 		publish := &proto.Publish{Topic: "s"}
 		for i := range 1000 {

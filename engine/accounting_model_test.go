@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/engine/internal/groups/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -28,6 +29,9 @@ type accountModel struct {
 	deletes bool
 }
 
+// accountRetention is the default retention of the model's topic.
+const accountRetention = 12 * time.Second
+
 type accountMessage struct {
 	id              proto.MessageID
 	concurrencyKey  string
@@ -37,6 +41,7 @@ type accountMessage struct {
 	off             uint64
 	stream          proto.StreamID
 	deleted, purged bool
+	named           bool // its sender named the retention
 }
 
 type accountGroup struct {
@@ -52,7 +57,6 @@ type accountEntry struct {
 	state         proto.MessageState // StateReady, StateLeased or StateParked
 	until, expiry int64
 	attempts      uint32 // deliveries that count against MaxDeliveries
-	tried         uint32 // the same, with a hold and those before a redrive
 	grantedAt     uint64 // log index
 	receipt       proto.Receipt
 }
@@ -69,17 +73,29 @@ func (g *accountGroup) fail(x *accountMessage, at int64) {
 		g.lose(x, proto.LostRemoved)
 	case s.MaxDeliveries == 0 || o.attempts < s.MaxDeliveries:
 		o.state = proto.StateReady
-	case !s.Park:
+	case s.Park == settings.Off:
 		g.lose(x, proto.LostMaxDeliveries)
 	default:
-		o.state, o.expiry = proto.StateParked, max(o.expiry, at+s.ParkedRetention.Milliseconds())
+		g.park(x, at)
 	}
 }
 
-// parkIfExpired makes a failed message a dead letter at the time at, if it expires by the time by.
+// outlives reports whether a dead letter may be kept beyond its message's retention.
+func (g *accountGroup) outlives(x *accountMessage) bool {
+	return !x.named || g.settings.Park == settings.On || g.settings.ParkedRetention > 0
+}
+
+func (g *accountGroup) park(x *accountMessage, at int64) {
+	o := g.owed[x]
+	if o.state = proto.StateParked; g.outlives(x) {
+		o.expiry = max(o.expiry, at+cmp.Or(g.settings.ParkedRetention, 7*24*time.Hour).Milliseconds())
+	}
+}
+
+// parkIfExpired makes a message a dead letter at the time at, if it expires by the time by.
 func (g *accountGroup) parkIfExpired(x *accountMessage, by, at int64) {
-	if o := g.owed[x]; o != nil && g.settings.Park && o.state != proto.StateParked && o.tried > 0 && o.expiry <= by && !x.deleted {
-		o.state, o.expiry = proto.StateParked, max(o.expiry, at+cmp.Or(g.settings.ParkedRetention, 7*24*time.Hour).Milliseconds())
+	if o := g.owed[x]; o != nil && g.settings.Park != settings.Off && o.state != proto.StateParked && o.expiry <= by && !x.deleted && (at < o.expiry || g.outlives(x)) {
+		g.park(x, at)
 	}
 }
 
@@ -87,6 +103,9 @@ func (g *accountGroup) advance(now int64) {
 	for x, o := range g.owed {
 		if o.state == proto.StateLeased && o.until <= now && o.until < o.expiry {
 			g.fail(x, o.until)
+		}
+		if x.visibleAt == 0 {
+			g.parkIfExpired(x, now, now)
 		}
 		g.parkIfExpired(x, now, o.expiry)
 		switch {
@@ -133,13 +152,17 @@ func (m *accountModel) pass(d time.Duration) {
 
 func (m *accountModel) newMessage() proto.NewMessage {
 	n := keyedMessage(oneOf(m.r, proto.HeaderKey, proto.HeaderConcurrencyKey, proto.HeaderConcurrencyKey), oneOf(m.r, "a", "a", "b", "c", ""))
-	n.Deployment, n.Retention = oneOf(m.r, "", "", "x", "y"), oneOf(m.r, 4*time.Second, 20*time.Second, time.Minute, time.Hour)
+	n.Deployment, n.Retention = oneOf(m.r, "", "", "x", "y"), oneOf(m.r, 0, 0, 4*time.Second, 20*time.Second, time.Minute, time.Hour)
+	n.RetentionDefault = n.Retention == 0
 	return n
 }
 
 func (m *accountModel) accepted(n *proto.NewMessage, id proto.MessageID) {
 	now := m.a.now.Cluster
-	x := &accountMessage{id: id, dep: n.Deployment, due: now + n.Delay.Milliseconds(), expiry: now + n.Retention.Milliseconds()}
+	x := &accountMessage{id: id, dep: n.Deployment, due: now + n.Delay.Milliseconds(), named: n.Retention > 0}
+	if x.expiry = now + cmp.Or(n.Retention, n.Delay+accountRetention).Milliseconds(); n.Delay > 0 {
+		x.expiry = max(x.expiry, x.due+60_000)
+	}
 	if len(n.Headers) > 0 && n.Headers[0].Name == proto.HeaderConcurrencyKey {
 		x.concurrencyKey = n.Headers[0].Value
 	}
@@ -162,7 +185,6 @@ func (m *accountModel) lease(g *accountGroup, x *accountMessage, receipt proto.R
 	}
 	o.state, o.until, o.receipt, o.grantedAt = proto.StateLeased, until, receipt, uint64(len(m.a.entries))
 	o.attempts++
-	o.tried++
 	delete(g.gone, x)
 }
 
@@ -198,7 +220,7 @@ func (m *accountModel) settle(g *accountGroup, x *accountMessage) {
 	case s.Op == proto.Extend && s.Visibility > 0:
 		o.until = now + s.Visibility.Milliseconds()
 	case s.Op == proto.HandOff || s.Op == proto.TakeBack:
-		o.attempts, o.tried = max(o.attempts, 1)-1, o.tried-1
+		o.attempts = max(o.attempts, 1) - 1
 		fallthrough
 	default:
 		g.fail(x, now)
@@ -285,7 +307,7 @@ func (m *accountModel) addGroup(name string) {
 	if name == "valkey" {
 		m.do(&proto.StreamGroup{Op: proto.GroupCreate, Key: "t", Group: name, Last: at == proto.StartEnd, EntriesRead: -1})
 	} else {
-		g.settings = proto.GroupSettings{MaxDeliveries: oneOf[uint32](m.r, 0, 1, 2, 3), Park: m.r.IntN(2) == 0, ParkedRetention: oneOf(m.r, 0, 2*time.Minute)}
+		g.settings = proto.GroupSettings{MaxDeliveries: oneOf[uint32](m.r, 0, 1, 2, 3), Park: settings.Choice(m.r.IntN(3)), ParkedRetention: oneOf(m.r, 0, 2*time.Minute)}
 		m.do(&proto.GroupSet{Topic: "t", Group: name, Create: true, Start: proto.Start{Kind: at}, Settings: &g.settings})
 	}
 	m.groups = append(m.groups, g)
@@ -413,7 +435,7 @@ func TestEveryMessageIsAccountedFor(t *testing.T) {
 		defer func() { m.a.close(); m.b.close() }()
 		m.do(&proto.Init{ClusterID: "c", Level: feature.Max})
 		m.addGroup("g")
-		m.do(&proto.TopicSet{Topic: "t", Settings: &proto.TopicSettings{DropAcknowledged: r.IntN(4) == 0}})
+		m.do(&proto.TopicSet{Topic: "t", Settings: &proto.TopicSettings{DropAcknowledged: r.IntN(4) == 0, RetentionDefault: accountRetention}})
 		for range 400 {
 			m.step()
 			m.check(false)

@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/groups/group"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 )
 
 func (l *testLog) backlogGroup() *group.Group {
@@ -102,7 +103,7 @@ func TestEarlyAcknowledgementsAreNotRead(t *testing.T) {
 }
 
 func TestLargeGroupIsFoldedByTicks(t *testing.T) {
-	l := openBacklog(t, feature.Max, Options{}, proto.GroupSettings{Park: true, MaxDeliveries: 5, ParkedRetention: 24 * time.Hour})
+	l := openBacklog(t, feature.Max, Options{}, proto.GroupSettings{Park: settings.On, MaxDeliveries: 5, ParkedRetention: 24 * time.Hour})
 	for range 20 {
 		l.fail(1000, time.Minute, 59*time.Second)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 )
 
 var recordCleanups = flag.Bool("record-cleanups", false, "write testdata/cleanups.txt; only in the source of 0.7.0")
@@ -50,10 +51,10 @@ func commandsOnAGroup(ids []proto.StreamID, message proto.MessageID) []proto.Com
 // Cleanups are replicated, so at level 8 each command must finish exactly those that it does in 0.7.0.
 func TestCommandsFinishTheCleanupsOfTheRelease(t *testing.T) {
 	var got []string
-	for _, change := range []*proto.GroupSet{{Seek: true}, {Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true}}} {
+	for _, change := range []*proto.GroupSet{{Seek: true}, {Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: settings.On}}} {
 		change.Topic, change.Group = "t", "g"
 		for i := range commandsOnAGroup(nil, proto.MessageID{}) {
-			l := openBacklog(t, feature.Level8, smallChunks, proto.GroupSettings{MaxDeliveries: 5, Park: true})
+			l := openBacklog(t, feature.Level8, smallChunks, proto.GroupSettings{MaxDeliveries: 5, Park: settings.On})
 			messages, _ := l.fail(300, time.Hour, time.Minute)
 			l.fail(100, time.Minute, 59*time.Second)
 			l.publishKeys(200, "")

@@ -74,7 +74,7 @@ func TestCleanupHasTheOutcomeOfOneStep(t *testing.T) {
 		return &proto.GroupSet{Topic: "t", Group: "g", Seek: true, Start: s}
 	}
 	lower := func(park bool) proto.Command {
-		return &proto.GroupSet{Topic: "t", Group: "g", Only: proto.OnlyMaxDeliveries | proto.OnlyPark, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: park}}
+		return &proto.GroupSet{Topic: "t", Group: "g", Only: proto.OnlyMaxDeliveries | proto.OnlyPark, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: settings.Choose(park)}}
 	}
 	middle := proto.Start{Kind: proto.StartID, ID: proto.StreamID{Ms: uint64(testStart.Wall + 20)}}
 	withOld := func(l backlogLog) {
@@ -94,7 +94,7 @@ func TestCleanupHasTheOutcomeOfOneStep(t *testing.T) {
 		"seek to the beginning": {scatter, seek(proto.Start{})},
 		"seek to the middle":    {scatter, seek(middle)},
 		"seek and lower":        {scatter, seekAndSet(middle, proto.GroupSettings{MaxDeliveries: 1})},
-		"skip and lower":        {scatter, seekAndSet(proto.Start{Kind: proto.StartEnd}, proto.GroupSettings{MaxDeliveries: 1, Park: true})},
+		"skip and lower":        {scatter, seekAndSet(proto.Start{Kind: proto.StartEnd}, proto.GroupSettings{MaxDeliveries: 1, Park: settings.On})},
 		"seek and order":        {scatter, seekAndSet(proto.Start{}, proto.GroupSettings{Ordered: true})},
 		"seek and exclude":      {withOld, seekAndSet(proto.Start{}, proto.GroupSettings{ExcludeDeployments: []string{"old"}})},
 		"restore":               {setAside, rosterOverride(2, nil, "old", "new")},
@@ -105,7 +105,7 @@ func TestCleanupHasTheOutcomeOfOneStep(t *testing.T) {
 				t.Parallel()
 				var outcomes []string
 				for _, level := range []uint32{feature.Level7, feature.Level8} {
-					l := openBacklog(t, level, smallChunks, proto.GroupSettings{Ordered: ordered, MaxDeliveries: 2, Park: true})
+					l := openBacklog(t, level, smallChunks, proto.GroupSettings{Ordered: ordered, MaxDeliveries: 2, Park: settings.On})
 					c.fill(l)
 					if most := l.mostReadsOf(c.change); (most > stepReadsMax) != (level == feature.Level7) {
 						t.Errorf("at level %d, a step read %d rows", level, most)
@@ -150,7 +150,7 @@ func (l backlogLog) outcome() string {
 }
 
 func TestCommandThatCannotWaitFinishesTheCleanup(t *testing.T) {
-	l := openBacklog(t, feature.Max, smallChunks, proto.GroupSettings{MaxDeliveries: 2, Park: true})
+	l := openBacklog(t, feature.Max, smallChunks, proto.GroupSettings{MaxDeliveries: 2, Park: settings.On})
 	scatter(l)
 	l.do(&proto.GroupSet{Topic: "t", Group: "g", Seek: true})
 	read := &proto.StreamReadGroup{Group: "g", Consumer: "c", Streams: []proto.StreamPosition{{Key: "t", New: true}}, Park: true}
@@ -162,7 +162,7 @@ func TestCommandThatCannotWaitFinishesTheCleanup(t *testing.T) {
 
 // openExpiringRetries returns 70,000 retries that become dead letters in a minute.
 func openExpiringRetries(t *testing.T) backlogLog {
-	l := openBacklog(t, feature.Max, Options{residentSlots: -1}, proto.GroupSettings{Park: true, MaxDeliveries: 5})
+	l := openBacklog(t, feature.Max, Options{residentSlots: -1}, proto.GroupSettings{Park: settings.On, MaxDeliveries: 5})
 	for range 70 {
 		l.fail(1000, time.Minute, 59*time.Second)
 	}
@@ -253,7 +253,7 @@ func TestCleanupCountsTheLossOfReopenedMessages(t *testing.T) {
 
 func TestCleanupReplaysLastDeliveries(t *testing.T) {
 	for _, park := range []bool{false, true} {
-		l := openBacklog(t, feature.Max, smallChunks, proto.GroupSettings{MaxDeliveries: 1, Park: park})
+		l := openBacklog(t, feature.Max, smallChunks, proto.GroupSettings{MaxDeliveries: 1, Park: settings.Choose(park)})
 		_, receipts := l.fail(1000, time.Hour, -1)
 		l.beginReplay(0)
 		l.do(&proto.Settle{Topic: "t", Group: "g", Op: proto.Release, Receipts: receipts[:100]})
@@ -280,7 +280,7 @@ func TestCleanupHoldsOnlyTheMessagesThatItReopens(t *testing.T) {
 }
 
 func TestCleanupContinuesAfterUnchangedSettings(t *testing.T) {
-	s := proto.GroupSettings{MaxDeliveries: 2, Park: true}
+	s := proto.GroupSettings{MaxDeliveries: 2, Park: settings.On}
 	l := openBacklog(t, feature.Max, smallChunks, s)
 	scatter(l)
 	l.do(&proto.GroupSet{Topic: "t", Group: "g", Seek: true, Settings: &s})
@@ -289,7 +289,7 @@ func TestCleanupContinuesAfterUnchangedSettings(t *testing.T) {
 }
 
 func TestCleanupAmongRemovedMessagesTakesSteps(t *testing.T) {
-	l := openBacklog(t, feature.Max, smallChunks, proto.GroupSettings{MaxDeliveries: 2, Park: true})
+	l := openBacklog(t, feature.Max, smallChunks, proto.GroupSettings{MaxDeliveries: 2, Park: settings.On})
 	l.do(&proto.TopicSet{Topic: "t", Settings: &proto.TopicSettings{DropAcknowledged: true}})
 	scatter(l)
 	if most := l.mostReadsOf(&proto.GroupSet{Topic: "t", Group: "g", Seek: true}); most > stepReadsMax {

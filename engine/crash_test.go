@@ -17,6 +17,7 @@ import (
 	"tercet.dev/tercet/engine/internal/storage/block"
 	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/memfs"
@@ -602,7 +603,7 @@ func (q *queueCommands) draw(ids []proto.MessageID) proto.Command {
 	case 14:
 		return &proto.Advance{By: time.Duration(rng.IntN(5000)) * time.Millisecond}
 	case 0, 1:
-		s := &proto.GroupSettings{Visibility: time.Duration(rng.IntN(2)*4) * time.Second, StartDelay: time.Duration(rng.IntN(2)*3) * time.Second, Paused: rng.IntN(8) == 0, MaxDeliveries: uint32(rng.IntN(3)), Park: rng.IntN(3) > 0, MaxConcurrency: rng.IntN(2) * 9,
+		s := &proto.GroupSettings{Visibility: time.Duration(rng.IntN(2)*4) * time.Second, StartDelay: time.Duration(rng.IntN(2)*3) * time.Second, Paused: rng.IntN(8) == 0, MaxDeliveries: uint32(rng.IntN(3)), Park: settings.Choice(rng.IntN(3)), MaxConcurrency: rng.IntN(2) * 9,
 			ParkedRetention: time.Duration(rng.IntN(2)*5) * time.Minute, InitialDelay: time.Duration(rng.IntN(2)*3) * time.Second}
 		if rng.IntN(3) == 0 {
 			s.ExcludeDeployments = []string{"x"}

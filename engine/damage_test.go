@@ -19,6 +19,7 @@ import (
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 )
 
 // twinPeers fetches payloads from one other engine.
@@ -157,7 +158,7 @@ func TestDeadLetterCopyWaitsForItsPayload(t *testing.T) {
 	l, twin := openTwins(t, fs)
 	for _, x := range []*testLog{l, twin} {
 		x.apply(&proto.GroupSet{Topic: "t", Group: "g", Create: true, Start: proto.Start{Kind: proto.StartBeginning},
-			Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: 24 * time.Hour}})
+			Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: settings.On, ParkedRetention: 24 * time.Hour}})
 		x.apply(&proto.Receive{Topic: "t", Group: "g", Max: 20, Visibility: time.Second})
 		x.pass(2 * time.Second)
 	}

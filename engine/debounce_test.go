@@ -15,6 +15,7 @@ import (
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -97,7 +98,7 @@ func TestDebounceNeedsLevel8(t *testing.T) {
 }
 
 func TestReplacementAddsNoDepthAndIsNoLoss(t *testing.T) {
-	l := openBacklog(t, feature.Level8, Options{}, proto.GroupSettings{Park: true})
+	l := openBacklog(t, feature.Level8, Options{}, proto.GroupSettings{Park: settings.On})
 	l.do(&proto.TopicSet{Topic: "t", Settings: &proto.TopicSettings{DepthMax: 2}})
 	first := edits("a1", "b1", "a2")
 	first.Messages[0].Key = "once"

@@ -12,6 +12,7 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/testing/testenv"
 )
 
@@ -121,11 +122,11 @@ func foldingRun(t *testing.T, seed uint64, paged bool) bool {
 					Receipts: []proto.Receipt{receipts[len(receipts)-1-r.IntN(min(len(receipts), 10))]}}
 			}
 		case 10, 11:
-			s := &proto.GroupSettings{MaxDeliveries: uint32(r.IntN(3)), Park: r.IntN(3) > 0, ParkedRetention: time.Duration(r.IntN(2)) * time.Minute, Visibility: time.Duration(r.IntN(2)) * vis}
+			s := &proto.GroupSettings{MaxDeliveries: uint32(r.IntN(3)), Park: settings.Choice(r.IntN(3)), ParkedRetention: time.Duration(r.IntN(2)) * time.Minute, Visibility: time.Duration(r.IntN(2)) * vis}
 			if r.IntN(3) == 0 {
 				s.ExcludeDeployments = []string{"x"}
 			}
-			if s.Park && l.e.Level() >= feature.Level9 && r.IntN(4) > 0 {
+			if settings.Parks(l.e.Level(), s.Park) && l.e.Level() >= feature.Level9 && r.IntN(4) > 0 {
 				*s = announcing(*s)
 			}
 			return &proto.GroupSet{Topic: topic, Group: group, Create: true, Seek: r.IntN(4) == 0, Start: proto.Start{Kind: proto.StartKind(r.IntN(2))}, Settings: s}

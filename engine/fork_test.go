@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/engine/internal/groups/group"
 	"tercet.dev/tercet/engine/internal/speculation"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -30,13 +31,13 @@ func readNewOf(key, consumer string, count uint64) *proto.StreamReadGroup {
 }
 
 // withPending returns an engine whose stream "s" has the entries 1-0 to 9-0. The first three are pending for consumer "c" of group "g".
-func withPending(t *testing.T, settings proto.GroupSettings) *testLog {
+func withPending(t *testing.T, s proto.GroupSettings) *testLog {
 	l := openForGroupScripts(t, Options{})
 	for ms := range uint64(9) {
 		l.add("s", sid(ms+1, 0), "f", "v")
 	}
 	l.apply(&proto.StreamGroup{Op: proto.GroupCreate, Key: "s", Group: "g"}, &proto.StreamGroup{Op: proto.GroupCreate, Key: "s", Group: "other"},
-		&proto.GroupSet{Topic: "s", Group: "g", Settings: &settings}, readNewOf("s", "c", 3))
+		&proto.GroupSet{Topic: "s", Group: "g", Settings: &s}, readNewOf("s", "c", 3))
 	return l
 }
 
@@ -382,10 +383,10 @@ func TestGroupEffectsAndTime(t *testing.T) {
 	want(t, "retries that came due meanwhile are not delivered", late(l, readNewOf("s", "d", 0), ack(4), ack(5), ack(6), ack(7), ack(8)),
 		"1-0 c 2000 1; 2-0 c 2000 1; 3-0 c 2000 1; 9-0 d 2000 1")
 
-	l = withPending(t, proto.GroupSettings{Visibility: time.Second, MaxDeliveries: 1, Park: true})
+	l = withPending(t, proto.GroupSettings{Visibility: time.Second, MaxDeliveries: 1, Park: settings.On})
 	want(t, "a dead letter is not acknowledged", late(l, ack(1), "set published 1"), "conflict")
 
-	l = withPending(t, proto.GroupSettings{Visibility: 10 * time.Second, MaxDeliveries: 1, Park: true})
+	l = withPending(t, proto.GroupSettings{Visibility: 10 * time.Second, MaxDeliveries: 1, Park: settings.On})
 	l.pass(9 * time.Second)
 	l.apply(readNewOf("s", "c", 2))
 	want(t, "other dead letters are no conflict", late(l, ack(4)), "5-0 c 2000 1")

@@ -30,6 +30,7 @@ import (
 	"tercet.dev/tercet/engine/internal/storage/pack"
 	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/codec"
 )
 
@@ -42,7 +43,7 @@ func storedVectors(t testing.TB) map[string][]byte {
 	accounted := group.New(nil, "g", 1)
 	*proto.LossCounts(&accounted.Lost) = [9]uint64{1, 2, 3, 4, 5, 6, 7, 8}
 	accounted.Ledger = ledger.Ledger{Low: 2, Credits: []ledger.Credit{{From: 4, To: 9, N: 3}}}
-	accounted.Override = group.OverrideState{Layers: &proto.SettingsLayers{Own: proto.GroupSettings{Park: true}, Override: proto.GroupSettings{MaxDeliveries: 3}}, Revision: 10, Merged: true}
+	accounted.Override = group.OverrideState{Layers: &proto.SettingsLayers{Own: proto.GroupSettings{Park: settings.On}, Override: proto.GroupSettings{MaxDeliveries: 3}}, Revision: 10, Merged: true}
 	out["row group level 4"] = accounted.AppendRow(nil)
 
 	for name, at := range map[string][]byte{"place": {1, 2, 3},
@@ -73,7 +74,7 @@ func storedVectors(t testing.TB) map[string][]byte {
 	l.apply(&proto.Tick{})
 	l.checkpoint()
 	l.apply(&proto.Publish{Topic: "d", Messages: []proto.NewMessage{{Retention: time.Hour, Delay: 5 * time.Second, Key: "k", Body: []byte("x")}, {Delay: 9 * time.Second, Body: []byte("y")}}},
-		&proto.TopicSet{Topic: "d", Settings: &proto.TopicSettings{DepthMax: 9}}, &proto.GroupSet{Topic: "d", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: time.Hour}})
+		&proto.TopicSet{Topic: "d", Settings: &proto.TopicSettings{DepthMax: 9}}, &proto.GroupSet{Topic: "d", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: settings.On, ParkedRetention: time.Hour}})
 	l.apply(&proto.Delayed{Topic: "d", ID: proto.MessageID{Index: l.next() - 1, Pos: 1, Kind: proto.KindDelayed}, Delay: time.Minute})
 	l.pass(5 * time.Second)
 	r := l.apply(&proto.Receive{Topic: "d", Group: "g", Max: 1, Visibility: time.Minute})

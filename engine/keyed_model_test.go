@@ -168,7 +168,7 @@ func TestKeyedModel(t *testing.T) {
 		configure := func() {
 			m.settings = oneOf(r, proto.GroupSettings{Ordered: true}, proto.GroupSettings{Ordered: true, Fair: true}, proto.GroupSettings{Fair: true},
 				proto.GroupSettings{KeyConcurrency: 2}, proto.GroupSettings{Fair: true, KeyConcurrency: 1})
-			m.settings.MaxDeliveries, m.settings.Park = 3, true
+			m.settings.MaxDeliveries, m.settings.Park = 3, settings.On
 			if l.do(&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &m.settings}); !m.settings.Fair {
 				clear(m.turns)
 			}
@@ -323,7 +323,7 @@ func TestKeyedReplicasAgree(t *testing.T) {
 		}
 		settings := func() *proto.GroupSettings {
 			s := proto.GroupSettings{Ordered: r.IntN(2) == 0, Fair: r.IntN(2) == 0, KeyConcurrency: oneOf(r, 0, 0, 2), MaxDeliveries: oneOf[uint32](r, 0, 2),
-				Park: r.IntN(4) > 0, ParkedRetention: oneOf(r, 0, time.Hour), InitialDelay: oneOf(r, 0, 0, 0, time.Second), ExcludeDeployments: oneOf(r, nil, nil, []string{"x"})}
+				Park: oneOf(r, settings.Off, settings.Unset, settings.On, settings.On), ParkedRetention: oneOf(r, 0, time.Hour), InitialDelay: oneOf(r, 0, 0, 0, time.Second), ExcludeDeployments: oneOf(r, nil, nil, []string{"x"})}
 			if level >= feature.Level4 && r.IntN(2) == 0 {
 				s = withRates(s, oneOf(r, "", "2/s"), 3, oneOf(r, "", "1/s", "20/m"), oneOf[uint64](r, 1, 2))
 			}

@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/engine/internal/groups/group"
 	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -53,7 +54,7 @@ func (l backlogLog) settle(s proto.Settle, ds ...proto.Delivery) proto.Result {
 }
 
 func TestOrderedKeyWaitsForItsFailingMessage(t *testing.T) {
-	l := openBacklog(t, proto.KeyLevel, Options{}, proto.GroupSettings{Ordered: true, MaxDeliveries: 2, Park: true})
+	l := openBacklog(t, proto.KeyLevel, Options{}, proto.GroupSettings{Ordered: true, MaxDeliveries: 2, Park: settings.On})
 	l.send(proto.HeaderKey, "a", "a", "b", "", "", "b")
 	peek, _ := l.e.Query(proto.Query{Kind: proto.QueryPeek, Topic: "t", Group: "g", Max: 10})
 	want(t, "peek", keysAndOffsets(peek.Messages), "a0 b2 3 4")
@@ -160,7 +161,7 @@ func TestLookAheadCountsOnlyUnacknowledgedMessages(t *testing.T) {
 }
 
 func TestDelayedAndRedrivenMessagesKeepTheirKeys(t *testing.T) {
-	l := openBacklog(t, proto.KeyLevel, Options{RecentBytes: -1}, proto.GroupSettings{Ordered: true, MaxDeliveries: 1, Park: true, ParkedRetention: 24 * time.Hour})
+	l := openBacklog(t, proto.KeyLevel, Options{RecentBytes: -1}, proto.GroupSettings{Ordered: true, MaxDeliveries: 1, Park: settings.On, ParkedRetention: 24 * time.Hour})
 	l.send(proto.HeaderKey, "a")
 	ds, _ := l.take(1)
 	l.settle(proto.Settle{Op: proto.Release}, ds...)
@@ -276,7 +277,7 @@ func TestKeysNeedTheirLevel(t *testing.T) {
 
 // Every lease of every group pays for a larger entry.
 func TestLeaseSize(t *testing.T) {
-	if size := unsafe.Sizeof(group.Lease{}); size > 80 {
+	if size := unsafe.Sizeof(group.Lease{}); size > 88 {
 		t.Errorf("a lease takes %d bytes", size)
 	}
 }

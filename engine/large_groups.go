@@ -33,6 +33,13 @@ func (e *Engine) MustWait(use trait.Use, at int64) bool {
 	return e.shard.Groups.MustWait(use, at)
 }
 
+// MayShed reports whether proto.Shed with that room may have work.
+func (e *Engine) MayShed(room uint64) bool {
+	e.shard.Store.Mu.RLock()
+	defer e.shard.Store.Mu.RUnlock()
+	return e.shard.Groups.MayShed(room)
+}
+
 // MayCleanUp reports whether a change to one of a topic's groups could continue in later log entries.
 func (e *Engine) MayCleanUp(topic []byte) bool {
 	e.shard.Store.Mu.RLock()

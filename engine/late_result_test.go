@@ -7,6 +7,7 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -24,7 +25,7 @@ func (l backlogLog) takeAtRetention(n int) []proto.Delivery {
 func TestResultAfterTheRetention(t *testing.T) {
 	for _, ordered := range []bool{false, true} {
 		for _, slots := range []int{0, -1} {
-			l := openBacklog(t, feature.Level8, Options{residentSlots: slots}, proto.GroupSettings{Park: true, Ordered: ordered})
+			l := openBacklog(t, feature.Level8, Options{residentSlots: slots}, proto.GroupSettings{Park: settings.On, Ordered: ordered})
 			ds := l.takeAtRetention(7)
 			succeeded, byXack, failed, failedEarly, postponed, redriven := ds[1], ds[2], ds[3], ds[4], ds[5], ds[6]
 			ack := func(d proto.Delivery) errs.Code { return l.settle(proto.Settle{Op: proto.Acknowledge}, d).Codes[0] }
@@ -75,7 +76,7 @@ func TestResultAfterTheRetentionNeedsLevel8(t *testing.T) {
 func TestDeadLetterExpiryIsReported(t *testing.T) {
 	const kept = 48 * time.Hour
 	for _, slots := range []int{0, -1} {
-		l := openBacklog(t, feature.Level8, Options{residentSlots: slots}, proto.GroupSettings{Park: true, MaxDeliveries: 1, ParkedRetention: kept})
+		l := openBacklog(t, feature.Level8, Options{residentSlots: slots}, proto.GroupSettings{Park: settings.On, MaxDeliveries: 1, ParkedRetention: kept})
 		l.fail(1, 2*kept, 0)
 		later := l.now.Wall + 2*kept.Milliseconds()
 		ids, _ := l.fail(1, time.Hour, 0)

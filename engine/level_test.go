@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/engine/internal/groups/group"
 	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -230,7 +231,7 @@ func TestReadByIDsGoesOn(t *testing.T) {
 		of    string         // the deployment that is read alone
 	}{
 		"a lease":                      {first: proto.Route},
-		"one given up":                 {group: proto.GroupSettings{MaxDeliveries: 1, Park: true}, first: proto.Release},
+		"one given up":                 {group: proto.GroupSettings{MaxDeliveries: 1, Park: settings.On}, first: proto.Release},
 		"one put off":                  {first: proto.Release},
 		"nothing, since it is dropped": {topic: proto.TopicSettings{DropAcknowledged: true}, first: proto.Acknowledge},
 		"an excluded deployment":       {group: proto.GroupSettings{ExcludeDeployments: []string{"x"}}, first: proto.Acknowledge},
@@ -322,7 +323,7 @@ func TestParkedGoWithTheirMessages(t *testing.T) {
 	for i := range n / 1000 {
 		l.do(&proto.Publish{Topic: "s", Messages: make([]proto.NewMessage, 1000+min(i, 1))})
 	}
-	l.do(&proto.GroupSet{Topic: "s", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true}})
+	l.do(&proto.GroupSet{Topic: "s", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: settings.On}})
 	receive := func() int {
 		return len(l.do(&proto.Receive{Topic: "s", Group: "g", Max: 1000, Visibility: time.Second}).Deliveries)
 	}
@@ -348,7 +349,7 @@ func TestDeletedIsNotParked(t *testing.T) {
 		for i := range uint64(6) {
 			l.add("s", sid(i+1, 0), "v", fmt.Sprint(i+1))
 		}
-		l.do(&proto.GroupSet{Topic: "s", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: time.Hour}})
+		l.do(&proto.GroupSet{Topic: "s", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: settings.On, ParkedRetention: time.Hour}})
 		given := l.do(&proto.Receive{Topic: "s", Group: "g", Max: 6, Visibility: time.Second}).Deliveries
 		l.do(&proto.StreamDelete{Key: "s", IDs: []proto.StreamID{sid(3, 0), sid(5, 0)}})
 		l.do(&proto.StreamTrim{Key: "s", Trim: proto.Trim{By: proto.TrimMinID, MinID: sid(2, 0)}})
@@ -366,7 +367,7 @@ func TestDeletedIsNotParked(t *testing.T) {
 func TestParkedAreNoCrowd(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
 		l.do(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: 2})
-		l.do(&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true}})
+		l.do(&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: settings.On}})
 		l.do(&proto.Publish{Topic: "t", Messages: make([]proto.NewMessage, 6)})
 		l.do(&proto.Receive{Topic: "t", Group: "g", Max: 5, Visibility: time.Second})
 		held := func(what string, n int) {

@@ -763,7 +763,7 @@ func modelRun(rt *rapid.T, hits map[string]int) {
 				rt.Skip("the level rises once, and rarely, so that both levels get many steps")
 			}
 			mc.apply(rt, nil, false)
-			mc.l.apply(&proto.Level{Level: feature.Max})
+			mc.l.apply(&proto.Level{Level: feature.Level9}) // the next would park the earlier messages, and this model has no dead letters
 			mc.m.leasesOnly = true
 			mc.m.recount()
 			clear(mc.waiters)

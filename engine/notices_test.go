@@ -19,7 +19,7 @@ import (
 const week = 7 * 24 * time.Hour
 
 func announcing(s proto.GroupSettings) proto.GroupSettings {
-	s.Park = true
+	s.Park = settings.On
 	settings.Groups.Find(settings.DeadLetterTopicName).Set(&s, settings.Value{Names: []string{"failed"}})
 	return s
 }
@@ -52,7 +52,7 @@ func causes(dead []proto.ParkedMessage) (text string) {
 
 func TestReject(t *testing.T) {
 	for kept, s := range map[time.Duration]proto.GroupSettings{week: {}, 2 * time.Hour: {ParkedRetention: 2 * time.Hour}} {
-		s.Park, s.Ordered = true, true
+		s.Park, s.Ordered = settings.On, true
 		l := openBacklog(t, feature.Level9, Options{residentSlots: -1}, s)
 		l.send(proto.HeaderKey, "k")
 		l.send(proto.HeaderKey, "k")
@@ -85,7 +85,7 @@ func TestRejectWithoutParkIsARelease(t *testing.T) {
 }
 
 func TestFatalNackHasNoEarlierError(t *testing.T) {
-	l := openBacklog(t, feature.Level8, Options{}, proto.GroupSettings{Park: true, MaxDeliveries: 5})
+	l := openBacklog(t, feature.Level8, Options{}, proto.GroupSettings{Park: settings.On, MaxDeliveries: 5})
 	l.send(proto.HeaderKey, "k")
 	ds, _ := l.take(1)
 	l.settle(proto.Settle{Op: proto.Release, Reason: "earlier"}, ds[0])
@@ -95,7 +95,7 @@ func TestFatalNackHasNoEarlierError(t *testing.T) {
 
 func TestUnannouncedDeadLetters(t *testing.T) {
 	for _, slots := range []int{0, -1} {
-		l := openBacklog(t, feature.Level9, Options{residentSlots: slots}, proto.GroupSettings{Park: true, MaxDeliveries: 1})
+		l := openBacklog(t, feature.Level9, Options{residentSlots: slots}, proto.GroupSettings{Park: settings.On, MaxDeliveries: 1})
 		l.fail(1, week, -1)
 		l.pass(time.Minute)
 		l.do(&proto.GroupSet{Topic: "t", Group: "g", Settings: new(announcing(proto.GroupSettings{MaxDeliveries: 1}))})
@@ -192,7 +192,7 @@ func TestPagesOfAnnouncingGroups(t *testing.T) {
 			l.apply(&proto.Settle{Topic: "t", Group: name, Op: proto.Reject, Receipts: []proto.Receipt{d.Receipt}})
 		}
 	}
-	l.apply(&proto.GroupSet{Topic: "t", Group: "off", Settings: &proto.GroupSettings{Park: true}}, &proto.GroupDelete{Topic: "t", Group: "deleted"})
+	l.apply(&proto.GroupSet{Topic: "t", Group: "off", Settings: &proto.GroupSettings{Park: settings.On}}, &proto.GroupDelete{Topic: "t", Group: "deleted"})
 	for range 2 {
 		var pages string
 		for a := (proto.Answer{More: true}); a.More && len(pages) < 20; pages += " " {

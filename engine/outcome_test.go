@@ -48,7 +48,7 @@ func (l backlogLog) outcomes(ids ...proto.MessageID) string {
 }
 
 func TestRetryBeyondTheExpiryIsParkedAtOnce(t *testing.T) {
-	atLevels4And5(t, proto.GroupSettings{MaxDeliveries: 5, Park: true}, "waiting", "parked:expired:no", func(l backlogLog) string {
+	atLevels4And5(t, proto.GroupSettings{MaxDeliveries: 5, Park: settings.On}, "waiting", "parked:expired:no", func(l backlogLog) string {
 		ids, _ := l.fail(1, time.Minute, time.Hour)
 		return l.outcomes(ids...)
 	})
@@ -56,7 +56,7 @@ func TestRetryBeyondTheExpiryIsParkedAtOnce(t *testing.T) {
 
 func TestFailedMessageIsParkedWhenItExpires(t *testing.T) {
 	four, five := "message_not_found, 0 parked, redriven [], expired=2001", "parked:expired:no, 2000 parked, redriven [poison0], expired=1"
-	atLevels4And5(t, proto.GroupSettings{MaxDeliveries: 5, Park: true}, four, five, func(l backlogLog) string {
+	atLevels4And5(t, proto.GroupSettings{MaxDeliveries: 5, Park: settings.On}, four, five, func(l backlogLog) string {
 		ids, _ := l.fail(1000, time.Minute, time.Second)
 		l.fail(1000, time.Minute, -1)
 		l.do(&proto.Publish{Topic: "t", Messages: messages(time.Minute, "never delivered")})
@@ -112,7 +112,7 @@ func TestLostMessageIsNotShownAsAcknowledged(t *testing.T) {
 		ds, _ := l.take(4)
 		l.settle(proto.Settle{Op: proto.Acknowledge}, ds[0])
 		l.settle(proto.Settle{Op: proto.Release}, ds[1])
-		l.do(&proto.GroupSet{Topic: "t", Group: "g", Settings: &proto.GroupSettings{Park: true}, Only: proto.OnlyPark})
+		l.do(&proto.GroupSet{Topic: "t", Group: "g", Settings: &proto.GroupSettings{Park: settings.On}, Only: proto.OnlyPark})
 		l.settle(proto.Settle{Op: proto.Release}, ds[2])
 		l.do(&proto.Parked{Topic: "t", Group: "g", Op: proto.Drop, Max: 1})
 		l.do(&proto.GroupSet{Topic: "t", Group: "g", Seek: true, Start: proto.Start{Kind: proto.StartEnd}})
@@ -124,7 +124,7 @@ func TestLostMessageIsNotShownAsAcknowledged(t *testing.T) {
 func TestEachDeploymentHasItsSubscriptionsRetryPolicy(t *testing.T) {
 	l := openBacklog(t, feature.Level4, Options{residentSlots: -1}, proto.GroupSettings{MaxDeliveries: 3})
 	subscribers := []settings.Subscriber{
-		{Group: proto.GroupSettings{Deployment: "a", MaxDeliveries: 2, Park: true}},
+		{Group: proto.GroupSettings{Deployment: "a", MaxDeliveries: 2, Park: settings.On}},
 		{Group: proto.GroupSettings{Deployment: "b", MaxDeliveries: 5}},
 		{Group: proto.GroupSettings{Deployment: "c"}},
 	}
@@ -188,7 +188,7 @@ func TestLoweredMaxDeliveriesEndsWaitingRetries(t *testing.T) {
 	for park, five := range map[bool]string{true: "parked:released:no, 0 run", false: "lost:max_deliveries, 0 run"} {
 		atLevels4And5(t, proto.GroupSettings{MaxDeliveries: 5}, "waiting, 10 run", five, func(l backlogLog) string {
 			ids, _ := l.fail(1000, time.Hour, time.Minute)
-			l.do(&proto.GroupSet{Topic: "t", Group: "g", Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: park}})
+			l.do(&proto.GroupSet{Topic: "t", Group: "g", Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: settings.Choose(park)}})
 			l.restart()
 			state, run := l.outcomes(ids[999]), 0
 			l.pass(2 * time.Minute)

@@ -7,16 +7,17 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 )
 
 func describeSettings(s proto.GroupSettings) string {
-	return fmt.Sprint(s.MaxDeliveries, s.Park, s.MaxConcurrency, s.ExcludeDeployments)
+	return fmt.Sprint(s.MaxDeliveries, s.Park == settings.On, s.MaxConcurrency, s.ExcludeDeployments)
 }
 
 func TestOverrideLeavesOwnSettings(t *testing.T) {
-	l := openBacklog(t, feature.Level4, Options{}, proto.GroupSettings{MaxDeliveries: 5, Park: true, ExcludeDeployments: []string{"own"}})
-	asked := &proto.GroupSettings{MaxDeliveries: 3, Park: true, ExcludeDeployments: []string{"x"}}
+	l := openBacklog(t, feature.Level4, Options{}, proto.GroupSettings{MaxDeliveries: 5, Park: settings.On, ExcludeDeployments: []string{"own"}})
+	asked := &proto.GroupSettings{MaxDeliveries: 3, Park: settings.On, ExcludeDeployments: []string{"x"}}
 	l.do(&proto.GroupOverride{Topic: "t", Group: "g", Revision: 10, Settings: asked, Merged: asked})
 	l.do(&proto.GroupSet{Topic: "t", Group: "g", Settings: &proto.GroupSettings{MaxDeliveries: 7, MaxConcurrency: 2}, Only: proto.OnlyMaxDeliveries | proto.OnlyMaxConcurrency})
 	l.restart()

@@ -17,6 +17,7 @@ import (
 	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -152,7 +153,7 @@ func TestPoisonBlocksNothing(t *testing.T) {
 	}{
 		"released": {delay: time.Hour, before: "unsettled_limit", end: "ok"},
 		"expired":  {delay: -1, before: "poison #2", end: "poison #2"},
-		"parked":   {settings: proto.GroupSettings{MaxDeliveries: 1, Park: true}, before: "unsettled_limit", end: "ok"},
+		"parked":   {settings: proto.GroupSettings{MaxDeliveries: 1, Park: settings.On}, before: "unsettled_limit", end: "ok"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -216,7 +217,7 @@ func TestBulkChangesReadNoChunks(t *testing.T) {
 		"seek":   {0, &proto.GroupSet{Topic: "t", Group: "g", Seek: true, Start: proto.Start{Kind: proto.StartEnd}}, "0 unsettled, 0 in flight, 64 parked"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := openBacklog(t, feature.Level3, Options{residentSlots: -1, pageShift: 3}, proto.GroupSettings{MaxDeliveries: 1, Park: true})
+			l := openBacklog(t, feature.Level3, Options{residentSlots: -1, pageShift: 3}, proto.GroupSettings{MaxDeliveries: 1, Park: settings.On})
 			l.fail(64, time.Hour, 0)
 			l.apply(&proto.GroupSet{Topic: "t", Group: "g", Settings: &proto.GroupSettings{}})
 			l.fail(64, time.Hour, time.Minute)
@@ -269,7 +270,7 @@ func TestLostChunkStopsTheEngine(t *testing.T) {
 // before the level rose or after, and copies and index rows go together.
 func TestCopiesAreFoundByID(t *testing.T) {
 	const many = (checkpoint.EarlyWords + 2) << topic.WordShift
-	l := openBacklog(t, feature.Level2, Options{residentSlots: -1, RecentBytes: -1}, proto.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: time.Hour})
+	l := openBacklog(t, feature.Level2, Options{residentSlots: -1, RecentBytes: -1}, proto.GroupSettings{MaxDeliveries: 1, Park: settings.On, ParkedRetention: time.Hour})
 	old, _ := l.fail(5, time.Minute, 0)
 	l.restart()
 	want(t, "index rows at level 2", rowCount(t, l.e, store.RowKeptID), 0)
@@ -299,7 +300,7 @@ func TestCopiesAreFoundByID(t *testing.T) {
 // TestSnapshotOfEvictedChunks: a snapshot holds the chunks as of its checkpoint, though the donor has changed and evicted them since.
 func TestSnapshotOfEvictedChunks(t *testing.T) {
 	o := Options{residentSlots: -1, pageShift: 2}
-	l := openBacklog(t, feature.Level3, o, proto.GroupSettings{MaxDeliveries: 2, Park: true, ParkedRetention: time.Hour})
+	l := openBacklog(t, feature.Level3, o, proto.GroupSettings{MaxDeliveries: 2, Park: settings.On, ParkedRetention: time.Hour})
 	l.fail(40, 2*time.Minute, 0)
 	for range 3 {
 		l.checkpoint()
@@ -348,7 +349,7 @@ func TestEvictionDuringCheckpoint(t *testing.T) {
 
 // TestScansAreBounded: a command passes over a bounded number of dead letters, and the next one goes on.
 func TestScansAreBounded(t *testing.T) {
-	l := openBacklog(t, feature.Level3, Options{residentSlots: -1, pageShift: 2, scanLimit: 10}, proto.GroupSettings{MaxDeliveries: 1, Park: true})
+	l := openBacklog(t, feature.Level3, Options{residentSlots: -1, pageShift: 2, scanLimit: 10}, proto.GroupSettings{MaxDeliveries: 1, Park: settings.On})
 	l.fail(25, 0, 0)
 	drop := &proto.Parked{Topic: "t", Group: "g", Op: proto.Drop, Max: 100, Filter: proto.ParkedFilter{Error: "another"}}
 	for _, next := range []uint64{10, 20, 0} {

@@ -13,7 +13,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-var withPark = proto.GroupSettings{Park: true, MaxDeliveries: 5}
+var withPark = proto.GroupSettings{Park: settings.On, MaxDeliveries: 5}
 
 func (l backlogLog) unsubscribeAll() {
 	l.do(&proto.GroupOverride{Topic: "t", Group: "g", Revision: l.next()})
@@ -130,7 +130,7 @@ func TestPushedDeadLettersLastAWeek(t *testing.T) {
 		{feature.Level7, false, 0, gone}, {feature.Level6, true, 0, gone},
 	} {
 		for _, slots := range []int{0, -1} {
-			l := openBacklog(t, c.level, Options{residentSlots: slots}, proto.GroupSettings{Park: true, MaxDeliveries: 1, ParkedRetention: c.retention})
+			l := openBacklog(t, c.level, Options{residentSlots: slots}, proto.GroupSettings{Park: settings.On, MaxDeliveries: 1, ParkedRetention: c.retention})
 			if l.subscribe(proto.GroupSettings{}, ""); !c.pushed {
 				l.unsubscribeAll()
 				l.pass(time.Second)
@@ -343,22 +343,27 @@ func TestParkingAccountsForEveryMessage(t *testing.T) {
 
 func TestMessageOutlivesItsDelay(t *testing.T) {
 	const day = 24 * time.Hour
-	for _, c := range []struct{ usual, most, named, delay, want time.Duration }{
-		{delay: time.Hour, want: day},
-		{delay: day - time.Minute, want: day + 59*time.Minute},
-		{delay: day, want: day + time.Hour},
-		{delay: 7 * day, want: 7*day + time.Hour},
-		{usual: time.Minute, delay: time.Hour, want: 61 * time.Minute},
-		{most: day + time.Minute, delay: day, want: day + time.Minute},
-		{named: day + time.Second, delay: day, want: day + time.Second},
+	for _, c := range []struct{ usual, most, named, delay, level9, level10 time.Duration }{
+		{delay: time.Hour, level9: day, level10: day + time.Hour},
+		{delay: day - time.Minute, level9: day + 59*time.Minute, level10: 2*day - time.Minute},
+		{delay: day, level9: day + time.Hour, level10: 2 * day},
+		{delay: 7 * day, level9: 7*day + time.Hour, level10: 8 * day},
+		{usual: time.Minute, delay: time.Hour, level9: 61 * time.Minute, level10: 61 * time.Minute},
+		{most: day + time.Hour, delay: day, level9: day + time.Hour, level10: day + time.Hour},
+		{most: day, delay: day, level10: day + time.Minute},
+		{named: day + time.Second, delay: day, level9: day + time.Second, level10: day + time.Minute},
+		{named: day, delay: day, level10: day + time.Minute},
 	} {
-		l, s := openBacklog(t, feature.Level7, Options{}, proto.GroupSettings{}), proto.TopicSettings{RetentionDefault: c.usual, RetentionMax: c.most}
-		l.do(&proto.TopicSet{Topic: "t", Settings: &s})
-		l.do(copiesOf(1, proto.NewMessage{Retention: c.named, RetentionDefault: c.named == 0, Delay: c.delay}))
-		l.pass(c.delay)
-		ds, _ := l.take(1)
-		want(t, "messages", len(ds), 1)
-		want(t, fmt.Sprintf("%+v", c), ds[0].ExpiresAt-ds[0].PublishedAt, c.want.Milliseconds())
-		want(t, "the front ends' value", settings.Retention(&s, c.named, c.delay), c.want)
+		for level, retention := range map[uint32]time.Duration{feature.Level9: c.level9, feature.Level10: c.level10} {
+			l := openBacklog(t, level, Options{}, proto.GroupSettings{})
+			l.do(&proto.TopicSet{Topic: "t", Settings: &proto.TopicSettings{RetentionDefault: c.usual, RetentionMax: c.most}})
+			l.do(copiesOf(1, proto.NewMessage{Retention: c.named, RetentionDefault: c.named == 0, Delay: c.delay}))
+			l.pass(c.delay)
+			var got int64 // 0 if it has expired
+			if ds, _ := l.take(1); len(ds) > 0 {
+				got = ds[0].ExpiresAt - ds[0].PublishedAt
+			}
+			want(t, fmt.Sprintf("%+v at level %d", c, level), got, retention.Milliseconds())
+		}
 	}
 }

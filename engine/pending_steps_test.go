@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/commands/stream"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -18,7 +19,7 @@ func readAs(consumer string, count uint64) *proto.StreamReadGroup {
 
 // openPending delivers 4,000 entries to consumers "a" and "b" in turns, and returns those of "b". Every chunk has both.
 func openPending(t *testing.T, level uint32, o Options) (l backlogLog, ofB []proto.StreamID) {
-	l = openBacklog(t, level, o, proto.GroupSettings{MaxDeliveries: 5, Park: true})
+	l = openBacklog(t, level, o, proto.GroupSettings{MaxDeliveries: 5, Park: settings.On})
 	l.publishKeys(4000, "")
 	for range 250 {
 		for _, e := range l.apply(readAs("a", 12), readAs("b", 4))[1].Stream.Reads[0].Entries {

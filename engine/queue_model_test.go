@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -16,6 +17,7 @@ import (
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/memfs"
@@ -56,6 +58,7 @@ type qMessage struct {
 	large             bool
 	dep, key          string
 	published, expiry int64
+	named             bool  // its sender named the retention
 	due, first        int64 // of a delayed one; first is where it was staged
 	moved, gone       bool
 	visible           int64          // when it came into the log
@@ -78,6 +81,8 @@ type qLease struct {
 	parked bool
 	kept   bool
 	note   string
+	// deleteBy is when the message was promised to be deleted.
+	deleteBy int64
 	// late is set if the message was parked during a delivery that has no result yet.
 	late bool
 }
@@ -123,6 +128,13 @@ func (t *qTopic) group(name string, latest bool) *qGroup {
 
 // begin does what an entry does before its commands.
 func (m *queueModel) begin(now int64) {
+	for _, t := range m.topics {
+		for _, x := range t.messages {
+			if m.now < x.expiry && x.expiry <= now {
+				t.parkUndelivered(x, x.expiry)
+			}
+		}
+	}
 	m.now = now
 	for id, u := range m.uploads {
 		if u.deadline <= now {
@@ -153,10 +165,55 @@ func (m *queueModel) begin(now int64) {
 			cmp.Compare(moved(a.x), moved(b.x)), cmp.Compare(a.x.id.Pos, b.x.id.Pos))
 	})
 	for _, r := range all {
-		if r.x.expiry > now {
-			r.x.off, r.x.visible = len(r.t.messages), now
-			r.t.messages = append(r.t.messages, r.x)
+		wanted := func(g *qGroup) bool { return g.settings.Park != settings.Off && (g.insists() || !r.x.named) }
+		if r.x.expiry <= now && !slices.ContainsFunc(slices.Collect(maps.Values(r.t.groups)), wanted) {
+			continue
 		}
+		r.x.off, r.x.visible = len(r.t.messages), now
+		if r.t.messages = append(r.t.messages, r.x); r.x.expiry <= now {
+			r.t.parkUndelivered(r.x, now)
+		}
+	}
+}
+
+// newLease returns a message's first lease.
+func (t *qTopic) newLease(x *qMessage) *qLease {
+	l := &qLease{expiry: x.expiry, deleteBy: order.Never}
+	if x.named {
+		l.deleteBy = x.expiry
+	} else if t.settings.RetentionMax > 0 {
+		l.deleteBy = max(x.expiry, x.published+t.settings.RetentionMax.Milliseconds())
+	}
+	return l
+}
+
+// parkUndelivered makes an expired message a dead letter in the groups that have not received it.
+func (t *qTopic) parkUndelivered(x *qMessage, at int64) {
+	for _, g := range t.groups {
+		if l := t.newLease(x); !x.gone && x.off >= g.start && g.given[x.off] == nil && !g.done[x.off] && g.settings.Park != settings.Off && g.keptUntil(l, at) > at {
+			g.epoch++
+			g.given[x.off], l.epoch = l, g.epoch
+			g.park(l, at)
+		}
+	}
+}
+
+func (g *qGroup) insists() bool {
+	return g.settings.Park == settings.On || g.settings.Park == settings.Unset && g.settings.ParkedRetention > 0
+}
+
+func (g *qGroup) keptUntil(l *qLease, at int64) int64 {
+	until := at + cmp.Or(g.settings.ParkedRetention, 7*24*time.Hour).Milliseconds()
+	if g.insists() {
+		return until
+	}
+	return min(until, l.deleteBy)
+}
+
+func (g *qGroup) park(l *qLease, at int64) {
+	l.parked, l.routed, l.deadline = true, false, at
+	if until := g.keptUntil(l, at); until > l.expiry {
+		l.expiry, l.kept = until, true
 	}
 }
 
@@ -229,15 +286,12 @@ func (m *queueModel) needed(t *qTopic, off int) bool {
 }
 
 func (m *queueModel) giveUp(g *qGroup, off int, l *qLease) {
-	if !g.settings.Park {
+	if g.settings.Park == settings.Off {
 		delete(g.given, off)
 		g.done[off] = true
 		return
 	}
-	l.parked, l.routed = true, false
-	if keep := g.settings.ParkedRetention.Milliseconds(); keep > 0 && l.expiry != order.Never && l.deadline+keep > l.expiry {
-		l.expiry, l.kept = l.deadline+keep, true
-	}
+	g.park(l, l.deadline)
 }
 
 func (m *queueModel) inflight(g *qGroup) int {
@@ -330,7 +384,7 @@ func (m *queueModel) deliverable(t *qTopic, g *qGroup, dep string) bool {
 func (m *queueModel) grant(t *qTopic, g *qGroup, off int, vis time.Duration) string {
 	l := g.given[off]
 	if l == nil {
-		l = &qLease{expiry: t.messages[off].expiry}
+		l = t.newLease(t.messages[off])
 		g.given[off] = l
 	}
 	g.epoch++
@@ -444,6 +498,8 @@ func (m *queueModel) settle(c *proto.Settle, of *qGroup, off int, epoch uint64) 
 	switch {
 	case l == nil, c.Deployment != "" && c.Deployment != t.messages[off].dep:
 		return errs.MessageNotFound
+	case l.parked && !l.late && l.kept && (t.messages[off].expiry <= m.now || t.messages[off].gone):
+		return errs.MessageNotFound
 	case l.epoch != epoch:
 		return errs.NotHolder
 	case l.late && c.Op == proto.Acknowledge:
@@ -509,13 +565,16 @@ func (m *queueModel) publish(t *qTopic, index uint64, pos *uint32, messages []pr
 			r = s.RetentionDefault
 		}
 		if n.Retention == 0 && r > 0 {
-			r = max(r, n.Delay+min(r, time.Hour))
+			r += n.Delay
 		}
 		if s.RetentionMax > 0 && (r == 0 || r > s.RetentionMax) {
 			r = s.RetentionMax
 		}
 		if r > 0 && n.Delay > r {
 			return errs.BadRequest
+		}
+		if r > 0 && n.Delay > 0 {
+			r = max(r, n.Delay+time.Minute)
 		}
 		retentions = append(retentions, r)
 	}
@@ -540,7 +599,7 @@ func (m *queueModel) publish(t *qTopic, index uint64, pos *uint32, messages []pr
 	for i := range messages {
 		n := &messages[i]
 		x := &qMessage{id: proto.MessageID{Index: index, Pos: *pos, Kind: proto.KindPlain}, body: n.Body, large: large != nil, dep: n.Deployment, key: n.Key,
-			published: m.now, expiry: order.Never, visible: m.now, off: -1}
+			published: m.now, expiry: order.Never, visible: m.now, off: -1, named: n.Retention > 0}
 		*pos++
 		if large != nil {
 			x.body = large
@@ -712,7 +771,13 @@ func (m *queueModel) change(c *proto.Delayed) errs.Code {
 		return errs.MessageNotFound
 	case x.off >= 0:
 		return errs.Conflict
-	case !c.Cancel && m.now+c.Delay.Milliseconds() > x.expiry:
+	}
+	due, expiry := m.now+c.Delay.Milliseconds(), x.expiry
+	if s := &t.settings; !x.named {
+		longest := x.published + cmp.Or(s.RetentionMax, limits.RaisedRetentionMax).Milliseconds()
+		expiry = max(expiry, min(due+cmp.Or(s.RetentionDefault, limits.RetentionDefault).Milliseconds(), longest))
+	}
+	if !c.Cancel && due > expiry {
 		return errs.BadRequest
 	}
 	if all := 0; !x.moved && !c.Cancel {
@@ -728,7 +793,9 @@ func (m *queueModel) change(c *proto.Delayed) errs.Code {
 		x.gone = true
 		t.delayed = slices.DeleteFunc(t.delayed, func(y *qMessage) bool { return y == x })
 	default:
-		x.due, x.moved = m.now+c.Delay.Milliseconds(), true
+		if x.due, x.moved = due, true; x.expiry != order.Never {
+			x.expiry = x.published + (max(expiry, due+60_000)-x.published+999)/1000*1000
+		}
 	}
 	return errs.OK
 }
@@ -794,7 +861,7 @@ func (q *queueMachine) message(rt *rapid.T) proto.NewMessage {
 
 func (q *queueMachine) settings(rt *rapid.T) *proto.GroupSettings {
 	s := &proto.GroupSettings{Paused: rapid.IntRange(0, 7).Draw(rt, "paused") == 5, MaxDeliveries: uint32(rapid.SampledFrom([]int{0, 0, 1, 2}).Draw(rt, "deliveries")),
-		Park: rapid.Bool().Draw(rt, "park"), ParkedRetention: rapid.SampledFrom([]time.Duration{0, time.Hour}).Draw(rt, "keep"),
+		Park: settings.Choice(rapid.IntRange(0, 2).Draw(rt, "park")), ParkedRetention: rapid.SampledFrom([]time.Duration{0, time.Hour}).Draw(rt, "keep"),
 		InitialDelay: rapid.SampledFrom([]time.Duration{0, 0, 0, 4 * time.Second}).Draw(rt, "initial"),
 		StartDelay:   rapid.SampledFrom([]time.Duration{0, 0, 0, 3 * time.Second}).Draw(rt, "start"), MaxConcurrency: concGen.Draw(rt, "conc")}
 	switch rapid.IntRange(0, 4).Draw(rt, "deployments") {
@@ -1188,7 +1255,7 @@ func (q *queueMachine) observe(rt *rapid.T, topic, group, dep string, r *proto.R
 		check(d.Receipt.Epoch > q.epochs[[2]uint64{k[0], k[1]}], "S5")
 		check(d.Count > s.count || byID && d.Count == s.count, "S6")
 		check(x.moved || first <= q.m.now || d.Gone, "S8")
-		check(q.m.now < x.expiry || t.groups[group].given[x.off].kept, "S9")
+		check(q.m.now < x.expiry || l != nil && l.kept, "S9")
 		check(d.ID == x.id, "S10")
 		if d.Gone { // what the same entry dropped again cannot be loaded
 			check(q.removing, "S1")
@@ -1343,7 +1410,7 @@ func queueModelRun(rt *rapid.T, hits map[string]int) {
 			// Messages that are given up, and what can be done about them, before and after their own ends.
 			topic, group := qTopicGen.Draw(rt, "topic"), qGroupGen.Draw(rt, "group")
 			q.apply(rt, []proto.Command{&proto.Publish{Topic: topic, Messages: []proto.NewMessage{q.message(rt), q.message(rt)}},
-				&proto.GroupSet{Topic: topic, Group: group, Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: rapid.IntRange(0, 3).Draw(rt, "park") > 0, ParkedRetention: time.Hour}},
+				&proto.GroupSet{Topic: topic, Group: group, Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: settings.Choice(rapid.IntRange(0, 3).Draw(rt, "park") % 3), ParkedRetention: time.Hour}},
 				&proto.Receive{Topic: topic, Group: group, Max: 5, Visibility: time.Second}})
 			if len(q.grants) > 0 && rapid.Bool().Draw(rt, "released") {
 				q.apply(rt, []proto.Command{q.drawSettle(rt, &proto.Settle{Op: proto.Release, Reason: "bad"})})
@@ -1443,11 +1510,7 @@ func (q *queueMachine) drain(rt *rapid.T) {
 
 // parkIfExpired makes a delivered message a dead letter at the time at, if it expires by the time by.
 func (g *qGroup) parkIfExpired(l *qLease, by, at int64) {
-	if !g.settings.Park && l.count != l.base || l.parked || l.count == 0 || l.expiry > by {
-		return
-	}
-	l.parked, l.routed, l.deadline = true, false, at
-	if until := at + cmp.Or(g.settings.ParkedRetention, 7*24*time.Hour).Milliseconds(); until > l.expiry {
-		l.expiry, l.kept = until, true
+	if (g.settings.Park != settings.Off || l.count == l.base) && !l.parked && l.expiry <= by {
+		g.park(l, at)
 	}
 }

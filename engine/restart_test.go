@@ -7,6 +7,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -47,7 +48,7 @@ func TestSeekOverExpiredIDs(t *testing.T) {
 func TestNotesFillTheirRoom(t *testing.T) {
 	l := openTest(t, Options{})
 	defer func() { l.close() }()
-	l.apply(&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 2, Park: true}})
+	l.apply(&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 2, Park: settings.On}})
 	const each, most = 100, limits.ReasonsPerGroupBytesMax / limits.ReasonBytesMax
 	bodies := make([]string, each)
 	give := func(visibility time.Duration) *proto.Settle {

@@ -172,7 +172,7 @@ func TestMessagesSetAsideAreRestoredForLaterConsumers(t *testing.T) {
 
 func TestRedrivenMessageThatNobodyReceivesIsParkedAgain(t *testing.T) {
 	atLevels5And6(t, proto.GroupSettings{}, "0 parked, [], expired=1", "1 parked, [k0], ", func(l backlogLog) string {
-		l.subscribe(proto.GroupSettings{MaxDeliveries: 1, Park: true}, "old")
+		l.subscribe(proto.GroupSettings{MaxDeliveries: 1, Park: settings.On}, "old")
 		l.sendFor("old", 0)
 		ds, _ := l.take(1)
 		l.settle(proto.Settle{Op: proto.Release}, ds...)

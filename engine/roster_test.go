@@ -83,7 +83,7 @@ func TestSharingDecidesWhichLaterMessagesCount(t *testing.T) {
 }
 
 func TestRedrivenMessageOfARetiredDeploymentBlocksNoKey(t *testing.T) {
-	l := openBacklog(t, feature.Level7, Options{}, proto.GroupSettings{Ordered: true, MaxDeliveries: 1, Park: true})
+	l := openBacklog(t, feature.Level7, Options{}, proto.GroupSettings{Ordered: true, MaxDeliveries: 1, Park: settings.On})
 	l.sendFor("old", 0)
 	ds, _ := l.take(1)
 	l.settle(proto.Settle{Op: proto.Release}, ds...)

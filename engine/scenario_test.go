@@ -16,6 +16,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/memfs"
 )
@@ -637,7 +638,7 @@ func (s *scenario) command(d *datadriven.TestData, line string) proto.Command {
 			c.Start = proto.Start{Kind: proto.StartTime, Time: testStart.Wall + dur(v).Milliseconds()}
 		}
 		if has("settings") {
-			c.Settings = &proto.GroupSettings{Paused: has("paused"), Park: has("park"), MaxDeliveries: uint32(onum("deliveries", 0)), ParkedRetention: odur("keep", 0),
+			c.Settings = &proto.GroupSettings{Paused: has("paused"), Park: map[bool]settings.Choice{true: settings.On}[has("park")], MaxDeliveries: uint32(onum("deliveries", 0)), ParkedRetention: odur("keep", 0),
 				InitialDelay: odur("initial", 0), StartDelay: odur("startdelay", 0), MaxConcurrency: int(onum("conc", 0)), Deployment: opts["deployment"]}
 			if v, ok := opts["exclude"]; ok {
 				c.Settings.ExcludeDeployments = strings.Split(v, ",")

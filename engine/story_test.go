@@ -15,6 +15,7 @@ import (
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -149,7 +150,7 @@ func TestDelayedPages(t *testing.T) {
 func TestParkReasons(t *testing.T) {
 	l := openTest(t, Options{FS: vfs.NewMem()})
 	l.apply(&proto.Publish{Topic: "t", Messages: messages(time.Hour, "lapses", "silent", "fails", "fatal", "stuck")},
-		&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 2, Park: true}})
+		&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 2, Park: settings.On}})
 	receive := func() map[string]proto.Receipt {
 		t.Helper()
 		ds := l.apply(&proto.Receive{Topic: "t", Group: "g", Max: 3, Visibility: time.Minute})[0].Deliveries
@@ -284,7 +285,7 @@ func TestLookIsAReceive(t *testing.T) {
 	keyed := proto.NewMessage{Retention: time.Hour, Key: "k", Body: []byte("keyed")}
 	p := l.apply(&proto.Publish{Topic: "t", Messages: append(messages(time.Hour, "ready", "leased", "routed", "released", "acknowledged", "parked"),
 		proto.NewMessage{Retention: time.Hour, Deployment: "x", Body: []byte("of x")}, proto.NewMessage{Retention: time.Hour, Delay: time.Minute, Body: []byte("delayed")}, keyed, keyed)},
-		&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 2, Park: true}})[0].Published
+		&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 2, Park: settings.On}})[0].Published
 	take := func(i int) proto.Receipt {
 		return l.apply(&proto.ReceiveID{Topic: "t", Group: "g", ID: p.ID(i), Visibility: time.Minute})[0].Deliveries[0].Receipt
 	}
@@ -354,7 +355,7 @@ func TestStoryOfParked(t *testing.T) {
 	l := openTest(t, Options{FS: vfs.NewMem(), RecentBytes: -1})
 	defer l.close()
 	p := l.apply(&proto.Publish{Topic: "t", Messages: append(messages(time.Hour, "a"), proto.NewMessage{Retention: time.Hour, Delay: time.Second, Body: []byte("b")})},
-		&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: 48 * time.Hour}},
+		&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: settings.On, ParkedRetention: 48 * time.Hour}},
 		&proto.GroupSet{Topic: "t", Group: "h", Create: true})[0].Published
 	l.pass(time.Second)
 	for _, d := range l.apply(&proto.Receive{Topic: "t", Group: "g", Max: 2, Visibility: time.Minute})[0].Deliveries {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -54,7 +55,7 @@ func TestStreamVisibility(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
 		l.add("s", sid(1, 0), "v", "1")
 		l.group(&proto.StreamGroup{Op: proto.GroupCreate, Key: "s", Group: "g"})
-		want(t, "settings", l.do(&proto.GroupSet{Topic: "s", Group: "g", Settings: &proto.GroupSettings{Visibility: 30 * time.Second, MaxDeliveries: 2, Park: true}}).Code, errs.OK)
+		want(t, "settings", l.do(&proto.GroupSet{Topic: "s", Group: "g", Settings: &proto.GroupSettings{Visibility: 30 * time.Second, MaxDeliveries: 2, Park: settings.On}}).Code, errs.OK)
 		want(t, "first", l.readGroup("s", "g", "a", 0), "s: 1-0[v 1]")
 		again()
 		l.pass(29 * time.Second)
@@ -114,7 +115,7 @@ func TestStreamGivenUp(t *testing.T) {
 			l.add("s", sid(i+1, 0), "v", fmt.Sprint(i+1))
 		}
 		l.group(&proto.StreamGroup{Op: proto.GroupCreate, Key: "s", Group: "g"})
-		l.do(&proto.GroupSet{Topic: "s", Group: "g", Settings: &proto.GroupSettings{Park: true, MaxDeliveries: 9}})
+		l.do(&proto.GroupSet{Topic: "s", Group: "g", Settings: &proto.GroupSettings{Park: settings.On, MaxDeliveries: 9}})
 		l.do(&proto.GroupSet{Topic: "s", Group: "g", Settings: &proto.GroupSettings{MaxDeliveries: 2}, Only: proto.OnlyMaxDeliveries})
 		parked := func() string {
 			t.Helper()

@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -84,7 +85,7 @@ func TestCopyWithinAnEntry(t *testing.T) {
 func TestCopyOfMessages(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
 		body := largeBody(3*limits.PartBytes-5, 9)
-		l.do(&proto.GroupSet{Topic: "s", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: time.Hour}})
+		l.do(&proto.GroupSet{Topic: "s", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: settings.On, ParkedRetention: time.Hour}})
 		l.do(&proto.Publish{Topic: "s", Messages: []proto.NewMessage{
 			{ContentType: "text/plain", Body: []byte("parked"), Retention: time.Minute, Headers: []proto.Header{{Name: "a", Value: "b"}}},
 			{ContentType: "text/plain", Body: []byte("leased"), Retention: time.Hour, Key: "k"},

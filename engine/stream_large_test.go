@@ -12,6 +12,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -232,7 +233,7 @@ func TestEntriesInParts(t *testing.T) {
 		}
 
 		// With a retention they go by themselves, and what is parked outlives it.
-		l.do(&proto.GroupSet{Topic: "p", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: time.Hour, Visibility: time.Second}})
+		l.do(&proto.GroupSet{Topic: "p", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: settings.On, ParkedRetention: time.Hour, Visibility: time.Second}})
 		l.do(&proto.StreamAdd{Key: "p", Fields: fieldsOf("a", "b"), Retention: time.Minute})
 		up := l.upload(text)
 		up.Key, up.Retention = "p", time.Minute

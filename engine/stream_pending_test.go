@@ -16,6 +16,7 @@ import (
 	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -44,7 +45,7 @@ func TestNackOfRoutedLease(t *testing.T) {
 func TestHighestCount(t *testing.T) {
 	l := openTest(t, Options{})
 	defer func() { l.close() }()
-	l.do(&proto.GroupSet{Topic: "q", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true}})
+	l.do(&proto.GroupSet{Topic: "q", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: settings.On}})
 	id := l.do(&proto.Publish{Topic: "q", Messages: messages(0, "m")}).Published.Stream
 	receive := func() []proto.Delivery {
 		return l.do(&proto.Receive{Topic: "q", Group: "g", Max: 1, Visibility: time.Second}).Deliveries
@@ -66,7 +67,7 @@ func TestHighestCount(t *testing.T) {
 func TestParkedOfDeletedConsumer(t *testing.T) {
 	l := openTest(t, Options{})
 	defer func() { l.close() }()
-	l.do(&proto.GroupSet{Topic: "q", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true, Visibility: time.Second}})
+	l.do(&proto.GroupSet{Topic: "q", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: settings.On, Visibility: time.Second}})
 	l.do(&proto.Publish{Topic: "q", Messages: messages(time.Hour, "m")})
 	l.readGroup("q", "g", "c", 1)
 	l.checkpoint()
@@ -83,7 +84,7 @@ func TestParkedOfDeletedConsumer(t *testing.T) {
 func TestForcedClaimParks(t *testing.T) {
 	l := openTest(t, Options{})
 	defer func() { l.close() }()
-	l.do(&proto.GroupSet{Topic: "q", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true}})
+	l.do(&proto.GroupSet{Topic: "q", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: settings.On}})
 	id := l.do(&proto.Publish{Topic: "q", Messages: messages(time.Hour, "m")}).Published.Stream
 	l.do(&proto.StreamClaim{Key: "q", Group: "g", Consumer: "c", IDs: []proto.StreamID{id}, MinIdle: math.MaxInt64, Idle: -1, Time: -1, RetryCount: -1, Force: true})
 	parked := func() string {
@@ -103,7 +104,7 @@ func TestForcedClaimParks(t *testing.T) {
 // TestRemovedWhileKept: a group has parked messages for longer than they live. What is removed of them is in nobody's way.
 func TestRemovedWhileKept(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
-		l.do(&proto.GroupSet{Topic: "s", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: 48 * time.Hour}})
+		l.do(&proto.GroupSet{Topic: "s", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: settings.On, ParkedRetention: 48 * time.Hour}})
 		p := l.do(&proto.Publish{Topic: "s", Messages: messages(time.Hour, "a", "b", "c")}).Published
 		ds := l.do(&proto.Receive{Topic: "s", Group: "g", Max: 3, Visibility: time.Minute}).Deliveries
 		l.do(&proto.Settle{Topic: "s", Group: "g", Op: proto.Release, Receipts: []proto.Receipt{ds[0].Receipt, ds[1].Receipt, ds[2].Receipt}})
@@ -137,7 +138,7 @@ func TestRemovedWhileKept(t *testing.T) {
 func TestRedriveLooksAtWhatItNames(t *testing.T) {
 	l := openTest(t, Options{RecentBytes: -1})
 	defer func() { l.close() }()
-	l.do(&proto.GroupSet{Topic: "q", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: 48 * time.Hour}})
+	l.do(&proto.GroupSet{Topic: "q", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: settings.On, ParkedRetention: 48 * time.Hour}})
 	p := l.do(&proto.Publish{Topic: "q", Messages: messages(time.Hour, "a", "b", "c")}).Published
 	l.do(&proto.Receive{Topic: "q", Group: "g", Max: 3, Visibility: time.Minute})
 	l.pass(2 * time.Hour)
@@ -226,7 +227,7 @@ func TestMarksTakeNoMemory(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
 	l.do(&proto.TopicSet{Topic: "q", Create: true, Settings: &proto.TopicSettings{DropAcknowledged: true}})
-	l.do(&proto.GroupSet{Topic: "q", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: time.Hour}})
+	l.do(&proto.GroupSet{Topic: "q", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: settings.On, ParkedRetention: time.Hour}})
 	l.do(&proto.StreamAdd{Key: "s", Fields: fieldsOf("a", "b"), Retention: time.Minute})
 	l.do(&proto.Publish{Topic: "q", Messages: messages(time.Minute, "parked")})
 	l.do(&proto.Receive{Topic: "q", Group: "g", Max: 1, Visibility: time.Second})
@@ -379,7 +380,7 @@ func TestKeptCopies(t *testing.T) {
 		const n = 3000
 		l.do(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: 2})
 		for _, group := range []string{"g", "h"} {
-			l.do(&proto.GroupSet{Topic: "s", Group: group, Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: 24 * time.Hour}})
+			l.do(&proto.GroupSet{Topic: "s", Group: group, Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: settings.On, ParkedRetention: 24 * time.Hour}})
 		}
 		for range n / 1000 {
 			l.do(&proto.Publish{Topic: "s", Messages: messages(time.Hour, make([]string, 1000)...)})

@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 )
 
 // expireAsDeadLetters dead-letters the twenty messages of openTwins and a large one, whose record is
@@ -22,7 +23,7 @@ func expireAsDeadLetters(t *testing.T, l *testLog) {
 	l.checkpoint()
 	hidePack(t, l)
 	l.apply(&proto.GroupSet{Topic: "t", Group: "g", Create: true, Start: proto.Start{Kind: proto.StartBeginning},
-		Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: 24 * time.Hour}})
+		Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: settings.On, ParkedRetention: 24 * time.Hour}})
 	for range 2 {
 		l.apply(&proto.Receive{Topic: "t", Group: "g", Max: 30, Visibility: time.Second})
 	}

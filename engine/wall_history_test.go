@@ -8,12 +8,13 @@ import (
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 )
 
 // TestDatesSurviveAnOutage: cluster time stands still while no node runs. When a message was leased and parked stays what it was, and
 // filters by that time select the same messages.
 func TestDatesSurviveAnOutage(t *testing.T) {
-	l := openBacklog(t, feature.Level3, Options{}, proto.GroupSettings{MaxDeliveries: 1, Park: true})
+	l := openBacklog(t, feature.Level3, Options{}, proto.GroupSettings{MaxDeliveries: 1, Park: settings.On})
 	released, _ := l.fail(1, 0, 0)
 	expired, _ := l.fail(1, 0, -1)
 	l.pass(time.Minute)

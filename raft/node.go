@@ -344,6 +344,7 @@ func (n *Node) start(ctx context.Context) error {
 	n.tasks.Go(n.tick)
 	n.tasks.Go(n.exchange)
 	n.tasks.Go(n.saveDirectory)
+	n.tasks.Go(n.shed)
 	n.tasks.Go(n.fanout.Run)
 	n.tasks.Go(n.watchPartitions)
 	n.tasks.Go(n.watchRemoval)

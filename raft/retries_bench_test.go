@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/sys/freeport"
@@ -125,7 +126,7 @@ func BenchmarkRetries(b *testing.B) {
 				b.Fatalf("%+v, %v; want %d waiting and %d parked", a.Groups, err, waiting, parked)
 			}
 		}
-		parking := proto.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: 14 * 24 * time.Hour}
+		parking := proto.GroupSettings{MaxDeliveries: 1, Park: settings.On, ParkedRetention: 14 * 24 * time.Hour}
 		n.set(parking)
 		n.timed("fill-parked", func() {
 			n.fill(third, time.Minute, func(ds []proto.Delivery) { n.settle(proto.Release, 0, ds) })

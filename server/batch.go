@@ -145,7 +145,6 @@ func (x *exchange) writeBatch(b *batch, buf *request.Buffer) *errs.Error {
 	if b.regional.deferring() {
 		b.finishDeferred()
 	}
-	x.warnOfDelays(b.messages[:len(b.ids)]...)
 	x.warnOfCells(b.messages[:len(b.ids)]...)
 	head := x.W.Header()
 	head[wire.HeaderRequestID] = []string{x.RequestID()}

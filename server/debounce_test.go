@@ -52,7 +52,6 @@ func TestDebounce(t *testing.T) {
 		"must have 1 to":            {wire.HeaderDelay, "5", wire.HeaderDebounceKey, ""},
 		"256 bytes":                 {wire.HeaderDelay, "5", wire.HeaderDebounceKey, strings.Repeat("k", 257)},
 		"shorter than the delay":    debounceHeaders(wire.HeaderDebounceMaxWait, "3599"),
-		"too long for":              debounceHeaders(wire.HeaderRetention, "3600"),
 		"from 1":                    debounceHeaders(wire.HeaderDebounceMaxWait, "0"),
 	} {
 		if r := call(t, "POST", base+"/api/v3/topic/t", nil, headers...); r.status != 400 || !strings.Contains(string(r.body), cause) {

@@ -1,8 +1,6 @@
 package server
 
 import (
-	"cmp"
-
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -19,12 +17,11 @@ type longTimes struct {
 }
 
 // check returns an error if the message's retention or delay needs a raised limit that the topic does
-// not have. It may set the message's retention: see outlastDelay.
+// not have.
 func (l *longTimes) check(m *proto.NewMessage) *errs.Error {
 	if l.x.regional.deferring() {
 		return nil // the home region checks the message when it arrives there
 	}
-	l.outlastDelay(m)
 	var header string
 	var least int64
 	switch {
@@ -40,20 +37,6 @@ func (l *longTimes) check(m *proto.NewMessage) *errs.Error {
 	}
 	return errs.New(errs.InvalidHeader, "%s must be a whole number from %d to %d in this topic", header, least, retentionMax).
 		WithHint("for up to 366 days, raise the topic's retentionMaxSeconds")
-}
-
-// outlastDelay makes the default retention count from the end of a delay that would use it up, in a
-// topic with a raised limit. Only delays from a day are examined, which keeps others fast.
-func (l *longTimes) outlastDelay(m *proto.NewMessage) {
-	if !m.RetentionDefault || m.Delay < limits.RetentionDefault {
-		return
-	}
-	if l.topic == nil && m.Delay < l.x.topicSettings().RetentionDefault || !l.raised() {
-		return
-	}
-	if retention := cmp.Or(l.topic.RetentionDefault, limits.RetentionDefault); m.Delay >= retention && m.Delay < l.topic.RetentionMax {
-		m.Retention, m.RetentionDefault = min(m.Delay+retention, l.topic.RetentionMax, limits.RaisedRetentionMax), false
-	}
 }
 
 // raised reports whether the topic's limit is raised. It asks the leader before it reports false,
@@ -76,4 +59,14 @@ func (l *longTimes) askLeader() {
 	case e.Code != errs.TopicNotFound && e.Code != errs.Unsupported:
 		l.failure = e
 	}
+}
+
+// topicSettings returns the topic's settings as this node has applied them, or the defaults.
+func (x *exchange) topicSettings() *proto.TopicSettings {
+	if x.Cluster != nil {
+		if a, err := x.Cluster.StaleQuery(proto.Query{Kind: proto.QueryTopic, Topic: x.Topic, Max: 1}); err == nil && len(a.Topics) == 1 {
+			return &a.Topics[0].Settings
+		}
+	}
+	return new(proto.TopicSettings)
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 )
@@ -14,7 +15,7 @@ import (
 func TestLostMessagesAreReported(t *testing.T) {
 	_, base := start(t, Options{Backend: newNode(t), VirtualClock: true})
 	m := manager{t, base}
-	m.do(200, "PUT", "/v1/topics/orders/groups/g", `{"settings":{"maxDeliveries":1}}`, nil)
+	m.do(200, "PUT", "/v1/topics/orders/groups/g", `{"settings":{"maxDeliveries":1,"park":false}}`, nil)
 	sendMessage(t, base, "orders", []byte("fails"))
 	bodiesOf(t, base, "orders", "g")
 	for range 2 {
@@ -36,13 +37,13 @@ func TestLostMessagesAreReported(t *testing.T) {
 func TestOwnSettingsUnderAnOverride(t *testing.T) {
 	node := newNode(t)
 	_, base := start(t, Options{Backend: node})
-	override := &proto.GroupOverride{Topic: "orders", Group: "g", Settings: &proto.GroupSettings{MaxDeliveries: 3, Park: true}}
+	override := &proto.GroupOverride{Topic: "orders", Group: "g", Settings: &proto.GroupSettings{MaxDeliveries: 3, Park: settings.On}}
 	if _, err := node.Propose(t.Context(), raft.Proposal{Command: override.AppendTo(nil)}); err != nil {
 		t.Fatal(err)
 	}
 	var g wire.Group
 	manager{t, base}.do(200, "PATCH", "/v1/topics/orders/groups/g", `{"maxDeliveries":5,"park":true}`, &g)
-	if own, asked := g.OwnSettings, g.SubscriptionSettings; own == nil || asked == nil || own.MaxDeliveries != 5 || !own.Park || asked.MaxDeliveries != 3 || g.Settings.MaxDeliveries != 3 {
+	if own, asked := g.OwnSettings, g.SubscriptionSettings; own == nil || asked == nil || own.MaxDeliveries != 5 || own.Park != settings.On || asked.MaxDeliveries != 3 || g.Settings.MaxDeliveries != 3 {
 		t.Errorf("effective %+v, own %+v, of subscriptions %+v", g.Settings, own, asked)
 	}
 }
@@ -50,13 +51,13 @@ func TestOwnSettingsUnderAnOverride(t *testing.T) {
 func TestDeadLettersAreSearchedWhileKept(t *testing.T) {
 	_, base := start(t, Options{Backend: newNode(t), VirtualClock: true})
 	m := manager{t, base}
-	m.do(200, "PUT", "/v1/topics/orders/groups/g", `{"settings":{"maxDeliveries":1,"park":true,"parkedRetentionSeconds":7200}}`, nil)
+	sendMessage(t, base, "orders", []byte("expired"), wire.HeaderRetention, "600")
+	m.do(200, "PUT", "/v1/topics/orders/groups/g", `{"start":{"at":"end"},"settings":{"maxDeliveries":1,"parkedRetentionSeconds":7200}}`, nil)
 	m.do(200, "PUT", "/v1/topics/orders/groups/other", `{}`, nil)
 	for i, retention := range []string{"600", "3600", "600"} {
 		sendMessage(t, base, "orders", fmt.Append(nil, "dead", i), wire.HeaderRetention, retention)
 		bodiesOf(t, base, "orders", "g")
 	}
-	sendMessage(t, base, "orders", []byte("expired"), wire.HeaderRetention, "600")
 	sendMessage(t, base, "orders", []byte("live"))
 	search := func(query, want string) {
 		t.Helper()

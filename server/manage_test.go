@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/raft/nodetest"
@@ -211,7 +212,7 @@ func TestManageGroups(t *testing.T) {
 	m.do(200, "PATCH", path("begin"), `{"excludeDeployments":[]}`, nil)
 	m.do(200, "PATCH", path("begin"), `{"maxDeliveries":3,"park":true}`, &group)
 	m.do(200, "PATCH", path("begin"), `{"parkedRetentionSeconds":60}`, &group)
-	if s := group.Settings; s.MaxDeliveries != 3 || !s.Park || s.ParkedRetentionSeconds != 60 {
+	if s := group.Settings; s.MaxDeliveries != 3 || s.Park != settings.On || s.ParkedRetentionSeconds != 60 {
 		t.Errorf("settings %+v", s)
 	}
 	for _, body := range []string{`{"maxDeliveries":-1}`, `{"maxConcurrency":-1}`, `{"initialDelaySeconds":604801}`, `{"deploymentId":"a b"}`, `{"excludeDeployments":[""]}`, `{"excludeDeployments":["x"],"deploymentId":"y"}`, `{"parkedRetentionSeconds":1e9}`, `{"x":1}`} {

@@ -201,7 +201,7 @@ paths:
           name: Tercet-Reject
           in: header
           schema: {type: integer, minimum: 0, maximum: 1, default: 0}
-          description: With 1, a release makes a dead letter at once. In a group without park, it stays a release.
+          description: With 1, a release makes a dead letter at once. In a group with park false, it stays a release.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/Extend"}}}

@@ -2,6 +2,7 @@ package server
 
 import (
 	"encoding/json"
+	"fmt"
 	"maps"
 	"net/http"
 	"net/url"
@@ -235,7 +236,7 @@ func compareSchema(t *testing.T, s schema, typ reflect.Type) {
 		if optional := strings.Contains(options, "omit"); optional == slices.Contains(s.Required, name) {
 			t.Errorf("schema %s: %s is required: %v, and in the program: %v", typ.Name(), name, optional, !optional)
 		}
-		if want := schemaType(f.Type); property["type"] != nil && property["type"] != want {
+		if want := schemaType(f.Type); property["type"] != nil && fmt.Sprint(property["type"]) != want {
 			t.Errorf("schema %s: %s is of type %v, and in the program %s", typ.Name(), name, property["type"], want)
 		}
 	}
@@ -247,6 +248,9 @@ func compareSchema(t *testing.T, s schema, typ reflect.Type) {
 }
 
 func schemaType(t reflect.Type) string {
+	if t == reflect.TypeFor[settings.Choice]() {
+		return "[boolean null]"
+	}
 	switch t.Kind() {
 	case reflect.Pointer:
 		return schemaType(t.Elem())

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/limits"
@@ -31,33 +32,17 @@ func TestHealthWithoutHost(t *testing.T) {
 	}
 }
 
-func TestDelayWarning(t *testing.T) {
+func TestDelayAsLongAsTheRetention(t *testing.T) {
 	t.Parallel()
-	_, base := start(t, Options{Backend: newNode(t)})
-	for topic, settings := range map[string]string{"long": `{"retentionDefaultSeconds":172800}`, "capped": `{"retentionMaxSeconds":600}`} {
-		if r := call(t, "PUT", base+"/v1/topics/"+topic, []byte(settings)); r.status > 201 {
-			t.Fatal(r)
-		}
-	}
-	for _, c := range []struct {
-		topic, delay, retention string
-		warns                   bool
-	}{
-		{"new", "86400", "", false}, {"capped", "600", "", true}, {"new", "86399", "", false}, {"new", "86400", "90000", false}, {"new", "60", "60", true},
-		{"long", "86400", "", false}, {"long", "172800", "", false}, {"capped", "600", "3600", true}, {"capped", "599", "", false},
-	} {
-		headers := []string{wire.HeaderDelay, c.delay}
-		if c.retention != "" {
-			headers = append(headers, wire.HeaderRetention, c.retention)
-		}
-		sent := call(t, "POST", base+"/api/v3/topic/"+c.topic, []byte("x"), headers...)
-		expect(t, sent, 201, "")
-		frames := wire.AppendFrame(wire.AppendFrame(nil, nil, []byte("x")), []byte(wire.HeaderDelay+": 0\n"), []byte("y"))
-		batch := call(t, "POST", base+"/api/v3/topic/"+c.topic+"/batch", frames, append(headers, "Content-Type", wire.MediaBatch)...)
-		expect(t, batch, 200, "")
-		one, many := sent.header.Get(wire.HeaderWarning), batch.header.Get(wire.HeaderWarning)
-		if strings.Contains(one, c.delay+" s") != c.warns || strings.HasPrefix(many, "1 of 2 ") != c.warns {
-			t.Errorf("%+v: %q, %q", c, one, many)
+	_, base := start(t, Options{Backend: newNode(t), VirtualClock: true})
+	m := manager{t, base}
+	m.do(200, "PUT", "/v1/topics/capped", `{"retentionMaxSeconds":600}`, nil)
+	sendMessage(t, base, "capped", []byte("x"), wire.HeaderDelay, "600")
+	sendMessage(t, base, "named", []byte("x"), wire.HeaderDelay, "600", wire.HeaderRetention, "600")
+	m.advance(630 * time.Second)
+	for _, topic := range []string{"capped", "named"} {
+		if got := bodiesOf(t, base, topic, "g"); len(got) != 1 {
+			t.Errorf("%s: %v", topic, got)
 		}
 	}
 }

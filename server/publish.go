@@ -35,9 +35,6 @@ func (x *exchange) send() *errs.Error {
 			return e
 		}
 	}
-	if msg.Delay > 0 {
-		x.warnOfDelays(msg)
-	}
 	if x.R.ContentLength > limits.MessageBytesMax {
 		return x.sendLarge(msg, nil, require)
 	}

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -86,7 +87,9 @@ func (r *regional) prepare(m proto.NewMessage, index int, size int64, head []byt
 		if e := checkResidency(r.values(head, wire.HeaderResidency), r.homeName); e != nil {
 			return m, e
 		}
+		unnamed := m.RetentionDefault && r.x.Cluster.FeatureLevel() >= feature.Level10
 		m, size = r.x.s.regions.Wrap(&r.envelope, m, size)
+		m.RetentionDefault = unnamed // the outbox's own retention is no promise to delete
 		r.unreserved.Messages++
 		r.unreserved.Bytes += size
 	case r.topic != nil:

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
 )
@@ -12,7 +13,7 @@ import (
 func TestFailedMessageIsParkedWhenItExpires(t *testing.T) {
 	testenv.Integration(t)
 	r := redistest.Start(t)
-	a := open(t, Options{Target: Target{Addr: r.Addr()}, MaxDeliveries: 5, Park: true})
+	a := open(t, Options{Target: Target{Addr: r.Addr()}, MaxDeliveries: 5, Park: settings.On})
 	expired := func(topic string) int {
 		return strings.Count(a.call("GET", "/v1/topics/"+topic+"/groups/g/parked", "").body, `"reason":"expired"`)
 	}
@@ -68,7 +69,7 @@ func TestFailedMessageIsParkedWhenItExpires(t *testing.T) {
 func TestResultAfterTheRetention(t *testing.T) {
 	testenv.Integration(t)
 	r := redistest.Start(t)
-	a := open(t, Options{Target: Target{Addr: r.Addr()}, MaxDeliveries: 5, Park: true})
+	a := open(t, Options{Target: Target{Addr: r.Addr()}, MaxDeliveries: 5, Park: settings.On})
 	deliver := func(body string) string {
 		a.send("t", body)
 		return a.one("t", "g", body).Receipt

@@ -17,6 +17,7 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"tercet.dev/tercet/compat/contact"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/testing/faultproxy"
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -524,7 +525,7 @@ func TestClusterQueue(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
 	nodes := redistest.Cluster(t, 3)
-	a := open(t, Options{Target: Target{Addr: nodes[0].Addr()}, MaxDeliveries: 2, Park: true})
+	a := open(t, Options{Target: Target{Addr: nodes[0].Addr()}, MaxDeliveries: 2, Park: settings.On})
 	shards := map[*redistest.Server]bool{}
 	for i := 0; len(shards) < len(nodes); i++ {
 		topic := "t" + strconv.Itoa(i)
@@ -794,7 +795,7 @@ func TestLostReplyToDrop(t *testing.T) {
 			return true
 		}, func([]byte) bool { return !dropping.Load() })
 	}})
-	a := open(t, Options{Target: Target{Addr: p.Addr(), Mode: Single}, MaxDeliveries: 1, Park: true})
+	a := open(t, Options{Target: Target{Addr: p.Addr(), Mode: Single}, MaxDeliveries: 1, Park: settings.On})
 	for range 3 {
 		a.send("t", "x")
 		a.extend(200, "t", "g", a.one("t", "g", "x").Receipt, 0)

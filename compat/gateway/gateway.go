@@ -14,6 +14,7 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/syncutil"
@@ -31,9 +32,10 @@ type Options struct {
 	Reading Reading
 	// Consumer is the consumer name for the gateway's leases in pending entries lists (default "tercet").
 	Consumer string
-	// MaxDeliveries limits the deliveries of a message to a group; 0 means no limit. With Park, the message then becomes a dead letter.
+	// MaxDeliveries limits the deliveries of a message to a group; 0 means no limit.
 	MaxDeliveries int
-	Park          bool
+	// Park is that setting of every group. It applies only to messages that were delivered.
+	Park settings.Choice
 	// Version is shown by /v1/node.
 	Version string
 	// Patience is how long Open retries an unreachable upstream, as during a failover.

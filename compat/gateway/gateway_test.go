@@ -16,6 +16,7 @@ import (
 
 	"tercet.dev/tercet/compat/contact"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
@@ -490,7 +491,7 @@ func (a *api) in(t *testing.T) *api {
 func TestMaxDeliveries(t *testing.T) {
 	testenv.Integration(t)
 	r := redistest.Start(t)
-	a := open(t, Options{Target: Target{Addr: r.Addr()}, MaxDeliveries: 2, Park: true})
+	a := open(t, Options{Target: Target{Addr: r.Addr()}, MaxDeliveries: 2, Park: settings.On})
 	a.send("t", "bad")
 	for range 2 {
 		a.extend(200, "t", "g", a.one("t", "g", "bad").Receipt, 0)
@@ -739,7 +740,7 @@ func TestNumbersAreNew(t *testing.T) {
 func TestParked(t *testing.T) {
 	testenv.Integration(t)
 	r := redistest.Start(t)
-	a := open(t, Options{Target: Target{Addr: r.Addr()}, MaxDeliveries: 2, Park: true})
+	a := open(t, Options{Target: Target{Addr: r.Addr()}, MaxDeliveries: 2, Park: settings.On})
 	park := func(bodies ...string) {
 		t.Helper()
 		for range 2 {
@@ -826,7 +827,7 @@ func TestParked(t *testing.T) {
 func TestRelease(t *testing.T) {
 	testenv.Integration(t)
 	r := redistest.Start(t)
-	a := open(t, Options{Target: Target{Addr: r.Addr()}, MaxDeliveries: 2, Park: true})
+	a := open(t, Options{Target: Target{Addr: r.Addr()}, MaxDeliveries: 2, Park: settings.On})
 	a.send("t", "x")
 	release := func(m message, seconds int) {
 		t.Helper()

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
@@ -14,7 +15,7 @@ import (
 func TestRedriveFindsEveryExpiredLastLease(t *testing.T) {
 	testenv.Integration(t)
 	r := redistest.Start(t)
-	a := open(t, Options{Target: Target{Addr: r.Addr()}, MaxDeliveries: 1, Park: true})
+	a := open(t, Options{Target: Target{Addr: r.Addr()}, MaxDeliveries: 1, Park: settings.On})
 	publish := &proto.Publish{Topic: "t"}
 	for range 100 {
 		publish.Messages = append(publish.Messages, proto.NewMessage{Retention: time.Hour, Body: []byte("x")})

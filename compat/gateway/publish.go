@@ -12,6 +12,7 @@ import (
 
 	"github.com/valkey-io/valkey-go"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
@@ -26,6 +27,7 @@ const (
 	fieldReserved   = "tercet-"
 	fieldDeployment = "tercet-deployment"
 	fieldExpires    = "tercet-expires"
+	fieldNamed      = "tercet-named" // the sender named the retention
 	fieldID         = "tercet-id"
 	fieldPublished  = "tercet-published"
 )
@@ -35,9 +37,8 @@ func itoa(n int64) string { return strconv.FormatInt(n, 10) }
 // publish stores messages atomically. A single message without key or delay is one XADD; anything else runs a script.
 func (g *Gateway) publish(ctx context.Context, c *proto.Publish, require raft.Require) (raft.Reply, error) {
 	for i := range c.Messages {
-		if c.Messages[i].RetentionDefault { // a gateway has no topic settings
-			c.Messages[i].Retention = settings.OutliveDelay(limits.RetentionDefault, c.Messages[i].Delay)
-		}
+		m := &c.Messages[i] // a gateway has no topic settings
+		m.Retention = settings.Retention(feature.Max, new(settings.Topic), m.Retention, limits.RetentionDefault, m.Delay)
 	}
 	for i := range c.Messages {
 		for _, h := range c.Messages[i].Headers {
@@ -158,13 +159,16 @@ func packed(list []string) string {
 
 // entryOf converts a message to the field-value pairs of a stream entry.
 func entryOf(m *proto.NewMessage) []string {
-	pairs := make([]string, 0, 4+2*len(m.Headers)+4)
+	pairs := make([]string, 0, 4+2*len(m.Headers)+6)
 	pairs = append(pairs, fieldBody, valkey.BinaryString(m.Body), fieldType, m.ContentType)
 	for _, h := range m.Headers {
 		pairs = append(pairs, h.Name, h.Value)
 	}
 	if m.Deployment != "" {
 		pairs = append(pairs, fieldDeployment, m.Deployment)
+	}
+	if !m.RetentionDefault {
+		pairs = append(pairs, fieldNamed, "1")
 	}
 	return pairs
 }

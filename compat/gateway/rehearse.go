@@ -13,6 +13,7 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
@@ -31,7 +32,7 @@ const (
 // Rehearse runs each queue operation on scratch keys of the upstream, and then deletes them, even if ctx has ended. It touches no
 // other key. It calls report with the result of each step, and returns an error if any failed.
 func Rehearse(ctx context.Context, o Options, report func(step string, err error)) error {
-	o.MaxDeliveries, o.Park = 2, true
+	o.MaxDeliveries, o.Park = 2, settings.On
 	g, err := newGateway(ctx, o)
 	if err != nil {
 		return err

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/server/wire"
@@ -14,7 +15,7 @@ import (
 func TestReject(t *testing.T) {
 	testenv.Integration(t)
 	target := Target{Addr: redistest.Start(t).Addr()}
-	plain, a := open(t, Options{Target: target}), open(t, Options{Target: target, MaxDeliveries: 3, Park: true})
+	plain, a := open(t, Options{Target: target}), open(t, Options{Target: target, MaxDeliveries: 3, Park: settings.On})
 	const lease, release = "/api/v3/topic/t/consumer/g/lease/", `{"visibilityTimeoutSeconds":0,"release":true,"reason":"no such order"}`
 	deadLetter := func() wire.ParkedMessage {
 		t.Helper()

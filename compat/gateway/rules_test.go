@@ -15,6 +15,7 @@ import (
 
 	"tercet.dev/tercet/compat/contact"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/raft/nodetest"
@@ -340,7 +341,7 @@ func gatewayBackend(t *testing.T) backend {
 	mock := startServerless(t)
 	return func(t *testing.T, topic string, p policy) *queue {
 		registry := prometheus.NewRegistry()
-		o := Options{Target: mock.target, MaxDeliveries: p.MaxDeliveries, Park: p.Park, Registerer: registry}
+		o := Options{Target: mock.target, MaxDeliveries: p.MaxDeliveries, Park: settings.Choose(p.Park), Registerer: registry}
 		mock.databases++
 		o.Target.Database = mock.databases
 		a := openServer(t, o, server.Options{Registerer: registry, Gatherer: registry}, contact.Options{})

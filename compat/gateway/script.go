@@ -59,7 +59,7 @@ var (
 
 // evalGroup runs a script of a consumer group, and records the messages that the group lost in it.
 func (g *Gateway) evalGroup(ctx context.Context, c valkey.Client, script *valkey.Lua, topic, group string, args []string) valkey.ValkeyResult {
-	args = append(slices.Clip(args), group, strconv.Itoa(g.o.MaxDeliveries), boolArg(g.o.Park), g.clock.arg())
+	args = append(slices.Clip(args), group, strconv.Itoa(g.o.MaxDeliveries), strconv.Itoa(int(g.o.Park)), g.clock.arg())
 	parts, err := script.Exec(ctx, c, keysOf(topic, group), args).ToArray()
 	var lost []valkey.ValkeyMessage
 	if err := tuple.Of(parts, err).Scan("a script", nil, &lost); err != nil {

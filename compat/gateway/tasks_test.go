@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -126,7 +127,7 @@ func TestTasksOfOthers(t *testing.T) {
 func TestExpiredMessagesLeaveNothing(t *testing.T) {
 	testenv.Integration(t)
 	r := redistest.Start(t)
-	a := open(t, Options{Target: Target{Addr: r.Addr()}, MaxDeliveries: 2, Park: true})
+	a := open(t, Options{Target: Target{Addr: r.Addr()}, MaxDeliveries: 2, Park: settings.On})
 	a.send("t", "tried", "Vqs-Deployment-Id", "old")
 	a.send("t", "new", "Vqs-Deployment-Id", "old")
 	a.extend(200, "t", "g", a.one("t", "g", "tried", "Vqs-Deployment-Id", "old").Receipt, 0)

@@ -35,6 +35,7 @@ func (k *Keyspace) del(key Key) bool {
 // rename replaces to by from, which exists and is another key.
 func (k *Keyspace) rename(from, to *object) {
 	refuse(k.CheckSeal(to.key())) // it may be in another database
+	k.checkOverwrite(to)
 	switch {
 	case from.kind == KindStream:
 		refuse(k.Streams.MoveStream(from.key(), to.key()))
@@ -58,6 +59,7 @@ func (k *Keyspace) rename(from, to *object) {
 // duplicate replaces to by a copy of from, which exists and is another key.
 func (k *Keyspace) duplicate(from, to *object) {
 	refuse(k.CheckSeal(to.key()))
+	k.checkOverwrite(to)
 	k.clear(to)
 	if from.kind == KindStream {
 		refuse(k.Streams.CopyStream(from.key(), to.key()))

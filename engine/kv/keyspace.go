@@ -31,6 +31,9 @@ type Streams interface {
 	CopyStream(from, to Key) error
 	// FlushStreams deletes all streams of a database. It is called before the keys are deleted.
 	FlushStreams(db int)
+	// UsedAsStream reports whether a Valkey command has ever changed a stream or read it through a group. Otherwise it is a topic of
+	// the queue protocol.
+	UsedAsStream(key Key) (bool, error)
 	// StreamBytes estimates the size of the entries that a stream has at a key time.
 	StreamBytes(key Key, now int64) (int, error)
 }

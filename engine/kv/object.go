@@ -6,6 +6,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/internal/codec"
 )
 
@@ -214,6 +215,32 @@ func (k *Keyspace) openAs(name []byte, kind Kind) *object {
 
 // clear empties an object, which may be a stream, for new contents. save discards the old ones.
 func (k *Keyspace) clear(o *object) { o.header = header{} }
+
+// protected reports whether, from feature level 10, a key must not be overwritten. It is a topic whose name a Valkey client
+// has probably chosen by accident.
+func (k *Keyspace) protected(o *object) bool {
+	if o.kind != KindStream || k.Level < feature.Level10 {
+		return false
+	}
+	used, err := k.Streams.UsedAsStream(o.key())
+	refuse(err)
+	return !used
+}
+
+// checkOverwrite ends a command that would overwrite a protected key.
+func (k *Keyspace) checkOverwrite(o *object) {
+	if k.protected(o) {
+		fail(errWrongType)
+	}
+}
+
+// checkOverwrites is checkOverwrite for pairs of key and value, before the first is written.
+func (k *Keyspace) checkOverwrites(pairs [][]byte) {
+	for i := 2; i < len(pairs) && k.Level >= feature.Level10; i += 2 { // the first write checks its own key
+		k.checkOverwrite(k.open(pairs[i]))
+		k.closeObjects()
+	}
+}
 
 // remove deletes a key of any kind, in constant time.
 func (k *Keyspace) remove(o *object) {

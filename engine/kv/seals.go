@@ -33,7 +33,8 @@ func (k *Keyspace) checkSeals(cmd *Command, args [][]byte) (err error) {
 }
 
 // SetEach names the command into which pipelined SETs are merged. It is MSET, except that it skips
-// sealed keys and replies with an array of their positions among the keys. It is not in Commands, so
+// sealed keys and replies with an array of their positions among the keys. It lists a protected key too, as
+// the complement of its position. It is not in Commands, so
 // clients and scripts cannot call it.
 const SetEach = "seteach"
 
@@ -45,14 +46,18 @@ func cmdSetEach(k *Keyspace, args [][]byte) Value {
 	if len(args)%2 == 0 {
 		failArity(args)
 	}
-	var sealed []Value
+	var skipped []Value
 	for i := 1; i < len(args); i += 2 {
 		if k.CheckSeal(Key{k.DB, args[i]}) != nil {
-			sealed = append(sealed, Int(i/2))
+			skipped = append(skipped, Int(i/2))
 			continue
 		}
-		k.assign(k.open(args[i]), args[i+1], Expiry{})
+		if o := k.open(args[i]); k.protected(o) {
+			skipped = append(skipped, Int(^(i / 2)))
+		} else {
+			k.assign(o, args[i+1], Expiry{})
+		}
 		k.closeObjects()
 	}
-	return Array(sealed)
+	return Array(skipped)
 }

@@ -139,6 +139,7 @@ func cmdSetStore(op operation) func(*Keyspace, [][]byte) Value {
 // overwrite opens and clears the destination of a command that stores its result. The command has made all its checks.
 func (k *Keyspace) overwrite(key []byte) *object {
 	o := k.open(key)
+	k.checkOverwrite(o)
 	k.changed = true
 	k.clear(o)
 	return o

@@ -84,6 +84,7 @@ func (k *Keyspace) setString(o *object, value []byte) {
 // putString makes a key of any kind a string.
 func (k *Keyspace) putString(o *object, value []byte, expiry Expiry) {
 	if o.kind != KindString {
+		k.checkOverwrite(o)
 		k.clear(o)
 	}
 	k.setString(o, value)
@@ -167,6 +168,7 @@ func cmdMSet(k *Keyspace, args [][]byte) Value {
 	if len(args)%2 == 0 {
 		failArity(args)
 	}
+	k.checkOverwrites(args[1:])
 	for i := 1; i < len(args); i += 2 {
 		k.assign(k.open(args[i]), args[i+1], Expiry{})
 		k.closeObjects()
@@ -203,6 +205,7 @@ func cmdMSetEx(k *Keyspace, args [][]byte) Value {
 			return Int(0)
 		}
 	}
+	k.checkOverwrites(pairs)
 	for i := 0; i < len(pairs); i += 2 {
 		o := k.open(pairs[i])
 		if options.expiry == "keepttl" {

@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/engine/internal/golden"
 	"tercet.dev/tercet/engine/proto/notify"
 	"tercet.dev/tercet/engine/proto/seal"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -64,9 +65,9 @@ func sampleQueueCommands() map[string]Command {
 		"purge":                 &Purge{Topic: "orders"},
 		"group set":             &GroupSet{Topic: "orders", Group: "billing", Create: true, Start: Start{Kind: StartTime, Time: 1_700_000_000_000}},
 		"group seek":            &GroupSet{Topic: "orders", Group: "billing", Seek: true, Start: Start{Kind: StartID, ID: StreamID{Ms: 5, Seq: 6}}},
-		"group settings":        &GroupSet{Topic: "orders", Group: "billing", Settings: &GroupSettings{Paused: true, MaxDeliveries: 3, Park: true, ParkedRetention: 24 * time.Hour, InitialDelay: time.Second, StartDelay: 2 * time.Second, NotBefore: 77, MaxConcurrency: 4, Visibility: 5 * time.Second, Deployment: "d", ExcludeDeployments: []string{"e", "f"}}},
+		"group settings":        &GroupSet{Topic: "orders", Group: "billing", Settings: &GroupSettings{Paused: true, MaxDeliveries: 3, Park: settings.On, ParkedRetention: 24 * time.Hour, InitialDelay: time.Second, StartDelay: 2 * time.Second, NotBefore: 77, MaxConcurrency: 4, Visibility: 5 * time.Second, Deployment: "d", ExcludeDeployments: []string{"e", "f"}}},
 		"group delete":          &GroupDelete{Topic: "orders", Group: "billing"},
-		"group set one":         &GroupSet{Topic: "orders", Group: "billing", Settings: &GroupSettings{Park: true}, Only: OnlyPark | OnlyVisibility},
+		"group set one":         &GroupSet{Topic: "orders", Group: "billing", Settings: &GroupSettings{Park: settings.On}, Only: OnlyPark | OnlyVisibility},
 		"parked redrive":        &Parked{Topic: "orders", Group: "billing", Op: Redrive, Filter: ParkedFilter{IDs: []MessageID{{Index: 1, Pos: 2, Kind: KindPlain}}, Streams: []StreamID{{Ms: 5, Seq: 6}}, Error: "x", Since: 1, Until: 2}, Max: 100, From: 7, DryRun: true},
 		"parked drop":           &Parked{Topic: "orders", Group: "billing", Op: Drop, Max: 1},
 		"delayed cancel":        &Delayed{Topic: "orders", ID: MessageID{Index: 9, Pos: 1, Kind: KindDelayed}, Cancel: true},
@@ -81,8 +82,9 @@ func sampleQueueCommands() map[string]Command {
 		"announced":             &Announced{Topic: "t", Group: "g", Receipts: []Receipt{{Group: 2, Offset: 300, Epoch: 4}}},
 		"reject":                &Settle{Topic: "t", Group: "g", Op: Reject, Reason: "no", Receipts: []Receipt{{Group: 2, Offset: 300, Epoch: 4}}},
 		"set date":              &SetDate{Offset: 1_700_000_000_000, Outage: true},
+		"shed":                  &Shed{Room: 300},
 		"lose":                  &Lose{Topic: 7, IDs: []MessageID{{Index: 9, Pos: 2}}},
-		"group override":        &GroupOverride{Topic: "t", Group: "g", Revision: 9, Settings: &GroupSettings{MaxDeliveries: 3, ExcludeDeployments: []string{"x"}}, Merged: &GroupSettings{Park: true}},
+		"group override":        &GroupOverride{Topic: "t", Group: "g", Revision: 9, Settings: &GroupSettings{MaxDeliveries: 3, ExcludeDeployments: []string{"x"}}, Merged: &GroupSettings{Park: settings.On}},
 		"hold":                  &Hold{Topic: "t", Group: "g", Visibility: 30 * time.Second, By: "me", Publish: &Publish{Topic: "t", Messages: []NewMessage{{Body: []byte("x")}}}},
 		"keyed group":           &GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{Ordered: true, Fair: true, KeyConcurrency: 3}, Only: OnlyOrdered | OnlyFair | OnlyKeyConcurrency},
 		"acknowledge coalesced": &Settle{Topic: "t", Group: "g", Op: AcknowledgeCoalesced, Coalesced: 2, Receipts: []Receipt{{Topic: 1, Group: 2, Offset: 3, Epoch: 4}}},
@@ -129,14 +131,14 @@ func goldenVectors() map[string][]byte {
 	q.Stream = sampleStreamQuery()
 	out["query stream"] = AppendQuery(nil, &q)
 	a := Answer{Messages: sampleResults()["delivered"].Deliveries, Topics: []TopicInfo{{Name: "t", Incarnation: 1, First: 2, Next: 3, Last: StreamID{Ms: 4, Seq: 5}, Published: 6, Bytes: 7, Groups: 8, OldestAt: 9, Delayed: 10, Settings: TopicSettings{Paused: true}}},
-		Groups: []GroupInfo{{Topic: "t", Name: "g", Incarnation: 1, Position: StreamID{Ms: 2, Seq: 3}, Offset: 4, Ready: 5, Unsettled: 6, Inflight: 7, Delivered: 8, Redelivered: 9, Acknowledged: 10, OldestAt: 11, AgeMax: 14, CountMax: 15, Parked: 12, Expiring: 13, Settings: GroupSettings{Park: true, MaxDeliveries: 3}}},
+		Groups: []GroupInfo{{Topic: "t", Name: "g", Incarnation: 1, Position: StreamID{Ms: 2, Seq: 3}, Offset: 4, Ready: 5, Unsettled: 6, Inflight: 7, Delivered: 8, Redelivered: 9, Acknowledged: 10, OldestAt: 11, AgeMax: 14, CountMax: 15, Parked: 12, Expiring: 13, Settings: GroupSettings{Park: settings.On, MaxDeliveries: 3}}},
 		Next:   12, More: true, Documents: []StoredDocument{{Table: "t", Key: "k", Value: []byte("v"), Revision: 3}},
 		Parked: []ParkedMessage{{Delivery: Delivery{ContentType: "a"}, ParkedAt: 4, Reason: ParkReleased, Error: "e"}},
 		Story: &Story{Message: Delivery{ContentType: "a"}, State: StateReady, VisibleAt: 5, Bytes: 6, CRC: 7,
 			Groups: []GroupStory{{Group: "g", State: StateParked, Count: 3, LeasedAt: 1, LeasedUntil: 2, NextAt: 3, ParkedAt: 4, Reason: ParkLeaseExpired, Error: "x", Consumer: "y", By: "z"}}},
 		Last: "after", Refusal: &Result{Code: errs.NotYetVisible, RetryAfter: time.Second}}
 	out["answer"] = AppendAnswer(nil, &a)
-	losses := GroupInfo{Name: "g", Lost: Lost{n: [lossReasons]uint64{1, 2, 3, 4, 5, 6, 7}}, LostAt: 8, Layers: &SettingsLayers{Own: GroupSettings{Park: true}, Override: GroupSettings{MaxDeliveries: 3}}}
+	losses := GroupInfo{Name: "g", Lost: Lost{n: [lossReasons]uint64{1, 2, 3, 4, 5, 6, 7}}, LostAt: 8, Layers: &SettingsLayers{Own: GroupSettings{Park: settings.On}, Override: GroupSettings{MaxDeliveries: 3}}}
 	out["answer losses"] = AppendAnswer(nil, &Answer{Groups: []GroupInfo{losses}})
 	out["answer stream"] = AppendAnswer(nil, &Answer{Stream: sampleStreamAnswer()})
 	for name, r := range sampleStreamResults() {

@@ -83,6 +83,7 @@ func init() {
 		CmdGroupOverride: {Decode: decodeLayout[GroupOverride], route: byGroup, level: feature.Level4, manages: true,
 			traits: configures},
 		CmdLose:    {Decode: decodeLayout[Lose], level: feature.Level4},
+		CmdShed:    {Decode: decodeLayout[Shed], level: feature.Level10},
 		CmdPrepare: {Decode: decodeLayout[Prepare], route: byGroup, level: feature.Level8},
 		CmdAnnounced: {Decode: decodeLayout[Announced], route: byGroup, level: feature.Level9,
 			traits: trait.WaitsForFold | trait.ChangesGroups},

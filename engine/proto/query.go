@@ -139,6 +139,8 @@ type GroupInfo struct {
 	LostAt int64
 	// RateLimited is set while messages wait for the group's delivery rate or key rate.
 	RateLimited bool
+	// ParkedUndelivered counts, from feature level 10, those among Parked that were never delivered.
+	ParkedUndelivered int
 	// ParkedUndeliveredBytes is the size of the unfinished messages that were parked before their first delivery.
 	// ParkedUndeliveredPercent is their share of the group's limit, with an estimate of the backlog that expires soon.
 	ParkedUndeliveredBytes, ParkedUndeliveredPercent uint64

@@ -100,19 +100,22 @@ func (g *GroupInfo) layout(f coder) coder {
 }
 
 func (g *GroupInfo) level4Layout(f coder) coder {
-	level7, expires := hasLevel7Fields(g), g.ParkedExpiresAt != 0
-	f = optional(g.Lost.layout(f).varint(&g.LostAt), &g.Layers, (*SettingsLayers).layout).flags(&g.RateLimited, &level7, &expires)
+	level7, expires, unsent := hasLevel7Fields(g), g.ParkedExpiresAt != 0, g.ParkedUndelivered != 0
+	f = optional(g.Lost.layout(f).varint(&g.LostAt), &g.Layers, (*SettingsLayers).layout).flags(&g.RateLimited, &level7, &expires, &unsent)
 	if level7 {
 		f = f.uvarint(&g.ParkedUndeliveredBytes, &g.ParkedUndeliveredPercent)
 	}
 	if expires {
 		f = f.varint(&g.ParkedExpiresAt)
 	}
-	return f.require(level7 == hasLevel7Fields(g) && expires == (g.ParkedExpiresAt != 0))
+	if unsent {
+		f = f.int(countLimit, &g.ParkedUndelivered)
+	}
+	return f.require(level7 == hasLevel7Fields(g) && expires == (g.ParkedExpiresAt != 0) && unsent == (g.ParkedUndelivered != 0))
 }
 
 func hasLevel4Fields(g GroupInfo) bool {
-	return g.Lost != Lost{} || g.Layers != nil || g.RateLimited || hasLevel7Fields(&g) || g.ParkedExpiresAt != 0
+	return g.Lost != Lost{} || g.Layers != nil || g.RateLimited || hasLevel7Fields(&g) || g.ParkedExpiresAt != 0 || g.ParkedUndelivered != 0
 }
 
 func hasLevel7Fields(g *GroupInfo) bool {

@@ -205,7 +205,7 @@ type GroupSet struct {
 	Seek  bool
 	Start Start
 	// Settings, if not nil, replace the group's own. Only and Also select among them, as in TopicSet.
-	// A result that has a deadLetterTopic without Park returns errs.Conflict.
+	// A result that has a deadLetterTopic and keeps no dead letters returns errs.Conflict.
 	Settings *GroupSettings
 	Only     SettingMask
 	Also     string
@@ -318,7 +318,7 @@ func (p *ParkedFilter) layout(f coder) coder {
 type Delayed struct {
 	Topic string
 	ID    MessageID
-	// Cancel deletes the message. Otherwise it becomes due Delay from now. A delay beyond the message's expiry returns errs.BadRequest.
+	// Cancel deletes the message. Otherwise it becomes due Delay from now. A delay that its retention does not allow returns errs.BadRequest.
 	Cancel bool
 	Delay  time.Duration
 }

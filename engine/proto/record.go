@@ -18,7 +18,7 @@ const (
 	recordHeaders    = 1 << 3
 	RecordFields     = 1 << 4 // the body holds Valkey field-value pairs
 	RecordLarge      = 1 << 5 // the body is a reference to the parts of a large message
-	RecordDefault    = 1 << 6 // the retention is the topic's default
+	RecordDefault    = 1 << 6 // the sender named no retention
 	recordKnownFlags = RecordDelay | RecordKey | RecordDeployment | recordHeaders | RecordFields | RecordLarge | RecordDefault
 )
 

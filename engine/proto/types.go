@@ -99,7 +99,8 @@ type NewMessage struct {
 	// Headers are application and trace headers, in order, names in lower case.
 	Headers   []Header
 	Retention time.Duration // whole seconds, 0 for none
-	// RetentionDefault asks for the topic's default retention; Retention is 0 then.
+	// RetentionDefault says that the sender named no retention. Retention is then 0, for the topic's default, or from feature level 10
+	// one that Tercet has chosen.
 	RetentionDefault bool
 	Delay            time.Duration // whole seconds
 	// Key is the idempotency key, empty for none.

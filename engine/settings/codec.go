@@ -27,11 +27,13 @@ func ReadTopic(r *codec.Reader) Topic {
 
 // AppendGroup appends the encoding of s.
 func AppendGroup(b []byte, s *Group) []byte {
-	if b = appendFlags(b, s.Paused, s.Park, s.Ordered, s.Fair, s.KeyConcurrency > 0, s.Extra != Extra{}); s.KeyConcurrency > 0 {
+	if b = appendFlags(b, s.Paused, s.Park == On, s.Ordered, s.Fair, s.KeyConcurrency > 0, s.Extra != Extra{}); s.KeyConcurrency > 0 {
 		b = binary.AppendUvarint(b, uint64(s.KeyConcurrency-1))
 	}
 	b = binary.AppendUvarint(b, uint64(s.MaxDeliveries))
-	b = appendMillis(b, s.ParkedRetention, 0, s.InitialDelay, s.StartDelay, s.Visibility) // the second slot is unused
+	// The releases of feature level 9 skip the place of Off, so they read it as their false.
+	b = codec.AppendBool(appendMillis(b, s.ParkedRetention), s.Park == Off)
+	b = appendMillis(b, s.InitialDelay, s.StartDelay, s.Visibility)
 	b = binary.AppendUvarint(b, uint64(max(s.NotBefore, 0)))
 	b = binary.AppendUvarint(b, uint64(max(s.MaxConcurrency, 0)))
 	return s.Extra.append(appendNames(codec.AppendBytes(b, s.Deployment), s.ExcludeDeployments))
@@ -40,12 +42,17 @@ func AppendGroup(b []byte, s *Group) []byte {
 // ReadGroup decodes what AppendGroup wrote.
 func ReadGroup(r *codec.Reader) Group {
 	f := r.Flags(6)
-	s := Group{Paused: f&1 != 0, Park: f&2 != 0, Ordered: f&4 != 0, Fair: f&8 != 0}
+	s := Group{Paused: f&1 != 0, Ordered: f&4 != 0, Fair: f&8 != 0}
 	if f&16 != 0 {
 		s.KeyConcurrency = int(r.UpTo(1<<31-2)) + 1
 	}
 	s.MaxDeliveries, s.ParkedRetention = uint32(r.UpTo(1<<32-1)), readMillis(r)
-	readMillis(r)
+	switch off := r.Bool(); {
+	case f&2 != 0 && off:
+		r.Fail()
+	case f&2 != 0 || off:
+		s.Park = Choose(!off)
+	}
 	s.InitialDelay, s.StartDelay, s.Visibility = readMillis(r), readMillis(r), readMillis(r)
 	s.NotBefore, s.MaxConcurrency = int64(r.UpTo(1<<61)), int(r.UpTo(1<<31))
 	s.Deployment, s.ExcludeDeployments, s.Extra = r.Text(), readNames(r), readExtra(r, f&32 != 0)

@@ -3,6 +3,8 @@ package settings
 import (
 	"errors"
 	"strings"
+
+	"tercet.dev/tercet/engine/feature"
 )
 
 // DeadLetterTopicName is the name of the setting that DeadLetterTopic reads.
@@ -20,9 +22,14 @@ func WithoutDeadLetterTopic(g Group) Group {
 }
 
 // CheckDeadLetterTopic refuses a group's own settings if they promise notices and keep no dead letters.
-func CheckDeadLetterTopic(g *Group) error {
-	if !g.Park && DeadLetterTopic(g) != "" {
-		return errors.New("deadLetterTopic needs park: true in the group's own settings")
+func CheckDeadLetterTopic(level uint32, g *Group) error {
+	if DeadLetterTopic(g) != "" && !Parks(level, g.Park) {
+		return errors.New("deadLetterTopic cannot be combined with park: false")
 	}
 	return nil
+}
+
+// Parks reports whether a value of the setting park keeps dead letters at a feature level.
+func Parks(level uint32, park Choice) bool {
+	return park == On || park == Unset && level >= feature.Level10
 }

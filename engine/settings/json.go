@@ -12,6 +12,8 @@ func (s *Setting) JSON(v Value) any {
 	switch {
 	case s.Type == Bool:
 		return v.N != 0
+	case s.Type == Optional:
+		return Choice(v.N).json()
 	case s.Type == Deployments:
 		return append([]string{}, v.Names...)
 	case s.Type.JSON == "integer":
@@ -142,6 +144,9 @@ func ExpandSchema(schema map[string]any) {
 		p := map[string]any{"type": s.Type.JSON, "title": s.Label, "description": s.Sentence()}
 		if s.Type != Bool {
 			p["description"], p["x-default"], p["x-syntax"] = s.Sentence()+" Default: "+s.Default+".", s.Default, s.Type.Syntax
+		}
+		if s.Type == Optional {
+			p["type"] = []any{"boolean", "null"}
 		}
 		switch s.Type.JSON {
 		case "array":

@@ -50,10 +50,11 @@ type Topic struct {
 type Group struct {
 	// Paused stops deliveries. Leases can still be settled and extended.
 	Paused bool
-	// MaxDeliveries limits the deliveries of a message; 0 is no limit. When the last lease ends, the message is lost, or with Park
-	// becomes a dead letter.
+	// MaxDeliveries limits the deliveries of a message; 0 is no limit.
 	MaxDeliveries uint32
-	Park          bool
+	// Park says whether a message that runs out of time or deliveries becomes a dead letter. From feature level 10, Unset keeps it too,
+	// but only within a retention that its sender named and the topic's RetentionMax.
+	Park Choice
 	// ParkedRetention is the minimum time to keep a dead letter after it was parked, even beyond the message's retention.
 	ParkedRetention time.Duration
 	// InitialDelay is the minimum age of a message before its first delivery.

@@ -4,22 +4,30 @@ import (
 	"cmp"
 	"time"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/internal/limits"
 )
 
-// OutliveDelay returns the retention of a message that has a delay and names no retention. usual is the
-// topic's default, or 0 for none. The topic's RetentionMax still applies.
-func OutliveDelay(usual, delay time.Duration) time.Duration {
-	if usual == 0 {
-		return 0
+// Retention returns how long a topic keeps a message, counted from its publish, or 0 for ever. named is the
+// message's own retention, or 0. usual applies if neither the message nor the topic has one.
+//
+// A delay above the result is not allowed.
+func Retention(level uint32, t *Topic, named, usual, delay time.Duration) time.Duration {
+	retention := cmp.Or(named, t.RetentionDefault, usual)
+	switch {
+	case named > 0 || retention == 0:
+	case level >= feature.Level10:
+		retention += delay
+	case level >= feature.Level7:
+		retention = max(retention, delay+min(retention, time.Hour))
 	}
-	return max(usual, delay+min(usual, limits.RetentionAfterDelay))
-}
-
-// Retention returns how long a topic keeps a message of the queue protocol. named is the message's own retention, or 0.
-func Retention(t *Topic, named, delay time.Duration) time.Duration {
-	retention := cmp.Or(named, OutliveDelay(cmp.Or(t.RetentionDefault, limits.RetentionDefault), delay))
-	return min(retention, cmp.Or(t.RetentionMax, retention))
+	if t.RetentionMax > 0 && (retention == 0 || retention > t.RetentionMax) {
+		retention = t.RetentionMax
+	}
+	if level >= feature.Level10 && delay > 0 && delay <= retention {
+		return max(retention, delay+limits.RetentionAfterDelay)
+	}
+	return retention
 }
 
 const parkedUndeliveredName = "parkedUndeliveredBytesMax"
@@ -28,3 +36,6 @@ const parkedUndeliveredName = "parkedUndeliveredBytesMax"
 func ParkedUndeliveredMax(g *Group) uint64 {
 	return cmp.Or(g.Extra.Get(parkedUndeliveredName).N, limits.ParkedUndeliveredBytesDefault)
 }
+
+// SetsParkedUndeliveredMax reports whether that limit is not the default.
+func SetsParkedUndeliveredMax(g *Group) bool { return g.Extra.Get(parkedUndeliveredName).N > 0 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -28,7 +29,7 @@ func CheckGroup(old, g *Group) error {
 	case g.Ordered && g.KeyConcurrency > 1 && (!old.Ordered || old.KeyConcurrency != g.KeyConcurrency):
 		return errors.New("an ordered group has one message per key in flight, so keyConcurrency must be 0 or 1")
 	}
-	return CheckDeadLetterTopic(g)
+	return CheckDeadLetterTopic(feature.Max, g)
 }
 
 // Warnings describes the settings that do nothing, or less than their names suggest, because of
@@ -37,12 +38,14 @@ func (e Effective) Warnings() (warnings []string) {
 	for _, rule := range []struct{ name, needs, text string }{
 		{"burst", "rate", "limits nothing without a rate; add one, such as rate: 10/s"},
 		{"keyBurst", "keyRate", "limits nothing without a key rate; add one, such as keyRate: 10/m"},
-		{"parkedRetentionSeconds", "park", "has no effect without park: true"},
-		{parkedUndeliveredName, "park", "has no effect without park: true"},
-		{"park", "maxDeliveries", "keeps a failing message only when it expires; to stop retries sooner, add maxDeliveries: 10"},
 	} {
 		if Groups.Find(rule.needs).Get(&e.Group).IsZero() && !Groups.Find(rule.name).Get(&e.Group).IsZero() {
 			warnings = append(warnings, rule.name+" "+rule.text)
+		}
+	}
+	for _, name := range []string{"parkedRetentionSeconds", parkedUndeliveredName} {
+		if e.Park == Off && !Groups.Find(name).Get(&e.Group).IsZero() {
+			warnings = append(warnings, name+" has no effect with park: false")
 		}
 	}
 	if e.Ordered && e.KeyConcurrency > 1 {

@@ -58,6 +58,7 @@ type Type struct {
 // The types of settings.
 var (
 	Bool        = &Type{JSON: "boolean", Description: "true or false"}
+	Optional    = &Type{JSON: "boolean", Description: "true, false or null"} // a Choice
 	Count       = &Type{JSON: "integer", Syntax: "number", Description: "a whole number"}
 	Bytes       = &Type{JSON: "integer", Syntax: "bytes", Description: "a whole number of bytes"}
 	Seconds     = &Type{JSON: "integer", Syntax: "seconds", Description: "a whole number of seconds"}

@@ -36,10 +36,10 @@ var Groups = Table{
 	{Name: "pendingSeconds", Type: Seconds, Max: uint64(limits.VisibilityMax / time.Second), Default: "no timeout", Valkey: "pending",
 		Label: "Valkey lease", Help: "time after which XREADGROUP > redelivers an unacknowledged entry, after the new ones", field: "Visibility", mask: OnlyVisibility},
 	{Name: "maxDeliveries", Type: Count, Max: math.MaxInt32, Default: "no limit", Flag: "max-deliveries", Valkey: "maxdeliveries", Combine: Loosest,
-		Label: "Maximum deliveries", Help: "maximum number of deliveries; then a message is dropped or parked", field: "MaxDeliveries", mask: OnlyMaxDeliveries},
-	{Name: "park", Type: Bool, Flag: "park", Valkey: "park", Combine: Largest,
-		Label: "Keep dead letters", Help: "keep messages that reach the maximum number of deliveries as dead letters instead of dropping them", field: "Park", mask: OnlyPark},
-	{Name: "parkedRetentionSeconds", Type: Seconds, Max: uint64(limits.ParkedRetentionMax / time.Second), Default: "7 days with push, else the message's retention", Flag: "parked-retention", Valkey: "parkedretention", Combine: Largest,
+		Label: "Maximum deliveries", Help: "maximum number of deliveries; then a message becomes a dead letter", field: "MaxDeliveries", mask: OnlyMaxDeliveries},
+	{Name: "park", Type: Optional, Max: uint64(Off), Default: "on, but not beyond a retention that the sender named", Flag: "park", Valkey: "park", Combine: MostOn,
+		Label: "Keep dead letters", Help: "keep messages that run out of time or deliveries as dead letters", field: "Park", mask: OnlyPark},
+	{Name: "parkedRetentionSeconds", Type: Seconds, Max: uint64(limits.ParkedRetentionMax / time.Second), Default: "7 days", Flag: "parked-retention", Valkey: "parkedretention", Combine: Largest,
 		Label: "Dead-letter retention", Help: "minimum time to keep dead letters", field: "ParkedRetention", mask: OnlyParkedRetention},
 	// Smallest: a trial of one deployment does not delay the others.
 	{Name: "initialDelaySeconds", Type: Seconds, Max: uint64(limits.DelayMax / time.Second), Default: "none", Flag: "initial-delay", Valkey: "initialdelay", Combine: Smallest, ExplicitZero: true,
@@ -68,8 +68,8 @@ var Groups = Table{
 	{Name: "keyBurst", Type: Count, Max: burstMax, Default: "30 ms of the key rate", Level: feature.Level4, Flag: "key-burst", Valkey: "keyburst", Combine: Strictest,
 		Label: "Burst per key", Help: "number of deliveries that the key rate allows a key at once after an idle period"},
 	{Name: parkedUndeliveredName, Type: Bytes, Max: 1 << 50, Default: "1 GiB", Level: feature.Level7, Flag: "parked-undelivered-bytes-max", Combine: Largest,
-		Label: "Undelivered dead letters", Help: "maximum total size of the dead letters that expired before their first push; further ones are lost"},
+		Label: "Undelivered dead letters", Help: "maximum total size of the dead letters that expired before their first delivery; further ones are lost"},
 	// It has no Valkey name, because setting it needs permissions for two topics.
 	{Name: DeadLetterTopicName, Type: TopicName, Max: 1, Default: "none", Level: feature.Level9, Flag: "dead-letter-topic",
-		Label: "Dead-letter topic", Help: "topic that gets a JSON notice of each new dead letter; needs park"},
+		Label: "Dead-letter topic", Help: "topic that gets a JSON notice of each new dead letter"},
 }

@@ -51,8 +51,8 @@ const (
 	RaisedRetentionMax = 366 * 24 * time.Hour
 	// RetentionDefault is the default retention.
 	RetentionDefault = 24 * time.Hour
-	// RetentionAfterDelay is how long a message without a retention outlives its delay, unless the default retention is shorter.
-	RetentionAfterDelay = time.Hour
+	// RetentionAfterDelay is the least time for which a delayed message is kept after it is due.
+	RetentionAfterDelay = time.Minute
 	// DelayMax bounds a message's delay over HTTP, unless its topic's retentionMaxSeconds is higher, and a group's initial delay.
 	DelayMax = 7 * 24 * time.Hour
 	// VisibilityMax bounds a lease or an extension, counted from the request.
@@ -137,6 +137,8 @@ const (
 	ParkedRetentionMax = 30 * 24 * time.Hour
 	// ParkedUndeliveredBytesDefault is a group's default limit on the dead letters that were never delivered.
 	ParkedUndeliveredBytesDefault = 1 << 30
+	// ParkedUndeliveredSharedBytes limits those of all the groups together that have that default.
+	ParkedUndeliveredSharedBytes = 4 << 30
 	// ParkedOverheadBytes is what each of them counts beyond its size.
 	ParkedOverheadBytes = 128
 	// ParkedForecast is how far ahead the warning about that limit counts the backlog's expiries.

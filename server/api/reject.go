@@ -14,7 +14,7 @@ import (
 var ErrFinal = errors.New("tercet: final error")
 
 // NotRejected says why Reject can report false.
-const NotRejected = "the final error counts as an ordinary failure; it needs a group with park"
+const NotRejected = "the final error counts as an ordinary failure, because the group keeps no dead letters"
 
 type finalError struct{ error }
 

@@ -315,7 +315,7 @@ func checkGroups(f *Facts, report report) string {
 		case g.Ready > 0:
 			report(Warning, fmt.Sprintf("group %q of topic %q is behind: %s", g.Name, g.Topic, backlog), "add consumers, or raise the group's maxConcurrency"+show)
 		default:
-			report(Warning, fmt.Sprintf("group %q of topic %q keeps retrying or holding %s", g.Name, g.Topic, backlog), "fix the consumer, or set maxDeliveries and park to make such messages dead letters"+show)
+			report(Warning, fmt.Sprintf("group %q of topic %q keeps retrying or holding %s", g.Name, g.Topic, backlog), "fix the consumer, or set maxDeliveries to make such messages dead letters"+show)
 		}
 	}
 	return "none is stuck"

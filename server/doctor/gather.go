@@ -35,8 +35,6 @@ type Facts struct {
 	LossyGroups []wire.Group
 	// ParkedGroups are the groups that have dead letters.
 	ParkedGroups []wire.Group
-	// UnparkedGroups are the polling groups whose settings can lose a failed message.
-	UnparkedGroups []wire.Group
 	// Unread are the topics and old groups whose messages nobody asks for.
 	Unread []Unread
 	// UnreadIncomplete is set if that search ended early.

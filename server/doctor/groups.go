@@ -28,9 +28,6 @@ func (f *Facts) gatherGroups(ctx context.Context, c *api.Client, cutoff time.Tim
 		if g.Lost > 0 || g.ParkedUndeliveredPercent >= parkedWarningPercent {
 			f.LossyGroups = append(f.LossyGroups, g)
 		}
-		if losesFailures(&g) {
-			f.UnparkedGroups = append(f.UnparkedGroups, g)
-		}
 		if g.Parked > 0 {
 			f.ParkedGroups = append(f.ParkedGroups, g)
 		}

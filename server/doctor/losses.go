@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"tercet.dev/tercet/engine/proto/census"
 	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/server/wire"
@@ -22,7 +23,7 @@ const parkedWarningPercent = 80
 // lossFixes has the reasons that no management command asks for.
 var lossFixes = map[string]string{
 	"expired":             "add consumers or lengthen the retention",
-	"max_deliveries":      "fix the consumer, and set park to keep such messages as dead letters",
+	"max_deliveries":      "fix the consumer, and remove park: false to keep such messages as dead letters",
 	"dead_letter_expired": "redrive dead letters sooner, or raise parkedRetentionSeconds",
 	"damaged":             "publish the messages that `tercet cluster scrub --status` names again",
 	"possibly_expired":    "a cell was down when the group was created, so use a retention that outlasts such outages",
@@ -38,9 +39,14 @@ func checkLosses(f *Facts, report report) string {
 	for _, g := range f.LossyGroups {
 		g.Name = routefile.Label(g.Name)
 		if g.ParkedUndeliveredPercent >= parkedWarningPercent {
-			report(Warning, fmt.Sprintf("group %q of topic %q needs %d%% of parkedUndeliveredBytesMax for messages that expire before their first push; beyond it they are lost",
+			report(Warning, fmt.Sprintf("group %q of topic %q needs %d%% of parkedUndeliveredBytesMax for messages that expire before their first delivery; beyond it they are lost",
 				g.Name, g.Topic, g.ParkedUndeliveredPercent),
-				"repair the endpoint and run "+shell.Code("tercet parked redrive %s %s --all", g.Topic, g.Name)+", or raise parkedUndeliveredBytesMax")
+				"repair the consumer and run "+shell.Code("tercet parked redrive %s %s --all", g.Topic, g.Name)+", or raise parkedUndeliveredBytesMax")
+		}
+		if g.Name == census.UnroutedGroup && g.LostByReason["expired"] > 0 {
+			report(Warning, fmt.Sprintf("topic %q has no consumer group, and has lost %d of its messages", g.Topic, g.LostByReason["expired"]),
+				"correct the name in its publisher and run "+shell.Code("tercet topic delete %s", g.Topic)+", or start its consumer")
+			continue
 		}
 		if at, err := time.Parse(time.RFC3339, g.LastLostAt); err != nil || f.Time.Sub(at) >= lossWarning {
 			earlier += g.Lost

@@ -42,7 +42,7 @@ func groupsAfter(t *testing.T, commands ...proto.Command) *Facts {
 }
 
 func TestDeadLetterLimitIsReportedBeforeALoss(t *testing.T) {
-	s := proto.GroupSettings{Park: true}
+	s := proto.GroupSettings{Park: settings.On}
 	settings.Groups.Find("parkedUndeliveredBytesMax").Set(&s, settings.Value{N: 100_000})
 	for _, elapsed := range []time.Duration{0, 2 * time.Hour} {
 		f := groupsAfter(t,
@@ -62,7 +62,7 @@ func TestDeadLetterLimitIsReportedBeforeALoss(t *testing.T) {
 // The topic has no old message, and the group has no backlog.
 func TestLosses(t *testing.T) {
 	f := groupsAfter(t,
-		&proto.GroupSet{Topic: "orders", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1}},
+		&proto.GroupSet{Topic: "orders", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: settings.Off}},
 		&proto.Publish{Topic: "orders", Messages: []proto.NewMessage{{Retention: time.Hour}}},
 		&proto.Receive{Topic: "orders", Group: "g", Max: 1, Visibility: time.Second},
 		&proto.Advance{By: 2 * time.Second})

@@ -18,7 +18,7 @@ func failureIn(topic string) Status {
 // OmitPreviews removes the facts about previews.
 func (f *Facts) OmitPreviews() {
 	f.omitsPreviews = true
-	for _, groups := range []*[]wire.Group{&f.OldGroups, &f.LossyGroups, &f.ParkedGroups, &f.UnparkedGroups} {
+	for _, groups := range []*[]wire.Group{&f.OldGroups, &f.LossyGroups, &f.ParkedGroups} {
 		*groups = slices.DeleteFunc(*groups, func(g wire.Group) bool { return preview.Has(g.Topic) })
 	}
 	f.Unread = slices.DeleteFunc(f.Unread, func(u Unread) bool { return preview.Has(u.Topic) })

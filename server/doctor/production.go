@@ -87,7 +87,6 @@ func (p *production) diagnose(f *Facts) []Finding {
 		{"valkey-users", checkValkeyUsers, false},
 		{"push-allow", checkPushAllow, false},
 		{"manifests", checkManifests, false},
-		{"parking", checkParking, false},
 		{"metrics", checkScrapes, false},
 		{"logs", checkAuditLines, false},
 	}) {

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
 )
@@ -56,9 +57,6 @@ func TestProductionChecklist(t *testing.T) {
 	var p *production
 	onlyAdmin := func() { p.tokens = p.tokens[:1] }
 	subscription := func(s wire.Subscription) func() { return func() { f.Subscriptions = []wire.Subscription{s} } }
-	group := func(s wire.GroupSettings) func() {
-		return func() { f.UnparkedGroups = []wire.Group{{Topic: "t", Name: "g", Settings: s}} }
-	}
 	refused := &wire.SubscriptionState{LastError: "a private address not listed in --push-allow"}
 	for i, c := range []struct {
 		from, to string
@@ -86,15 +84,9 @@ func TestProductionChecklist(t *testing.T) {
 		{change: onlyAdmin, from: "issuers 0", to: "issuers 1", want: "todo tokens"},
 		{change: func() { p.tokensErr = errors.New("forbidden") }, want: "todo tokens"},
 		{from: `valkey"} 0`, to: `valkey"} 1`, want: "fail valkey-users"},
-		{change: subscription(wire.Subscription{Park: true}), want: "fail manifests"},
-		{change: subscription(wire.Subscription{Source: "shop"}), want: "fail parking"},
-		{change: subscription(wire.Subscription{Source: "shop", Effective: &wire.GroupSettings{Park: true}})},
-		{change: subscription(wire.Subscription{Source: "shop", Park: true, State: refused}), want: "fail push-allow"},
+		{change: subscription(wire.Subscription{}), want: "fail manifests"},
+		{change: subscription(wire.Subscription{Source: "shop", State: refused}), want: "fail push-allow"},
 		{change: subscription(wire.Subscription{Retiring: true})},
-		{change: group(wire.GroupSettings{MaxDeliveries: 5}), want: "fail parking"},
-		{change: group(wire.GroupSettings{MaxDeliveries: 5, Park: true}), want: "fail parking"},
-		{change: group(wire.GroupSettings{}), want: "todo parking"},
-		{change: func() { f.GroupsErr = errors.New("no leader") }, want: "todo parking"},
 		{from: "1799999990", to: "1799990000", want: "fail metrics"},
 		{from: `audit"} 0`, to: `audit"} 2`, want: "fail logs"},
 		{change: func() { p.backups = nil }, want: "fail backup: no backup"},
@@ -146,7 +138,7 @@ func TestChecklistListsWhatItHasNotSeen(t *testing.T) {
 			t.Errorf("%s: %v", check, got)
 		}
 	}
-	f.Subscriptions = []wire.Subscription{{Source: "shop", Park: true}}
+	f.Subscriptions = []wire.Subscription{{Source: "shop", Park: settings.On}}
 	if got := statuses("push-allow"); !slices.Contains(got, "todo") {
 		t.Errorf("before the first push: %v", got)
 	}

@@ -123,7 +123,7 @@ func (u *Unread) caveat() string {
 	return " (the clients of " + strings.Join(u.Unasked, ", ") + " were not checked)"
 }
 
-// diagnoseUnread warns of the topics whose messages will expire unread, the most urgent first. No group would count that loss.
+// diagnoseUnread warns of the topics whose messages will expire unread, the most urgent first.
 func diagnoseUnread(f *Facts) (findings []Finding) {
 	topics := slices.DeleteFunc(slices.Clone(f.Unread), func(u Unread) bool { return u.Group != "" })
 	if f.UnreadIncomplete {

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/api"
@@ -41,7 +42,7 @@ func TestBatchFormatAndResults(t *testing.T) {
 	}
 	// The clock does not wait for responses, so the lease has to outlast every advance.
 	sub := r.create(wire.Subscription{
-		Topic: "t", ConsumerGroup: "g", URL: app.URL, BatchSize: n64(10), InlineBytesMax: n64(100), MaxDeliveries: n64(2), Park: true, LeaseSeconds: n64(3600),
+		Topic: "t", ConsumerGroup: "g", URL: app.URL, BatchSize: n64(10), InlineBytesMax: n64(100), MaxDeliveries: n64(2), Park: settings.On, LeaseSeconds: n64(3600),
 	})
 	p := app.next()
 	events := p.events(t)

@@ -67,7 +67,7 @@ func (v *survey) count(ctx context.Context, deployment string, groups []wire.Dra
 	slices.SortFunc(out.Groups, func(a, b wire.DrainGroup) int {
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.ConsumerGroup, b.ConsumerGroup))
 	})
-	out.Drained = err == nil && len(out.Groups) == 0
+	out.Drained = err == nil && !slices.ContainsFunc(out.Groups, wire.DrainGroup.HasWork)
 	out.Retiring = deployment != "" && slices.ContainsFunc(v.subs, func(s *Subscription) bool { return s.Retiring && s.Deployment == deployment })
 	return out, err
 }
@@ -90,6 +90,7 @@ func countGroup(ctx context.Context, b Backend, deployment string, g *wire.Drain
 	a, err := b.Query(ctx, q)
 	if len(a.Groups) > 0 {
 		g.Ready, g.Unsettled, g.Parked = a.Groups[0].Ready, uint64(a.Groups[0].Unsettled), uint64(a.Groups[0].Parked)
+		g.ParkedUndelivered = uint64(a.Groups[0].ParkedUndelivered)
 	}
 	return err
 }

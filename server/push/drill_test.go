@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/sys/freeport"
 	"tercet.dev/tercet/internal/testing/testcert"
@@ -760,7 +761,7 @@ func TestNotStored(t *testing.T) {
 // A topic or group that is deleted and made anew has what its subscription asks for again.
 func TestMadeAnew(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
-	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: n64(1), MaxDeliveries: n64(1), Park: true})
+	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: n64(1), MaxDeliveries: n64(1), Park: settings.On})
 	parks := func(when string) {
 		t.Helper()
 		app.next().reply(500)
@@ -891,9 +892,9 @@ func TestMonitorScope(t *testing.T) {
 // Dead letters are a subscription's affair: with a pattern, each topic that appears has a group that parks.
 func TestPark(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
-	w := wire.Subscription{Topic: "order-*", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: n64(1), MaxDeliveries: n64(2), Park: true, ParkedRetentionSeconds: n64(86400)}
+	w := wire.Subscription{Topic: "order-*", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: n64(1), MaxDeliveries: n64(2), Park: settings.On, ParkedRetentionSeconds: n64(86400)}
 	s := r.create(w)
-	if !s.Park || s.ParkedRetentionSeconds == nil || *s.ParkedRetentionSeconds != 86400 {
+	if s.Park != settings.On || s.ParkedRetentionSeconds == nil || *s.ParkedRetentionSeconds != 86400 {
 		t.Errorf("%+v", s)
 	}
 	r.publish("order-new", "poison")
@@ -905,9 +906,9 @@ func TestPark(t *testing.T) {
 	if g := r.group("order-new", "g"); g.Parked != 1 || g.Settings.ParkedRetention != 24*time.Hour {
 		t.Errorf("%+v", g)
 	}
-	w.Park, w.ParkedRetentionSeconds = false, nil
+	w.Park, w.ParkedRetentionSeconds = settings.Unset, nil
 	r.create(w)
-	if g := r.group("order-new", "g"); g.Settings.Park || g.Settings.ParkedRetention != 0 || g.Settings.MaxDeliveries != 2 {
+	if g := r.group("order-new", "g"); g.Settings.Park != settings.Unset || g.Settings.ParkedRetention != 0 || g.Settings.MaxDeliveries != 2 {
 		t.Errorf("the group's settings are %+v", g.Settings)
 	}
 	w.ParkedRetentionSeconds = n64(0)

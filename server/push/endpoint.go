@@ -167,7 +167,7 @@ func (e *endpoint) bound(s *target, effective settings.Effective) {
 		return
 	}
 	e.mayReceiveAhead = most == effective.GroupConcurrency && s.BatchSize == 0 &&
-		(effective.MaxDeliveries == 0 || effective.MaxDeliveries > 1 && effective.Park)
+		(effective.MaxDeliveries == 0 || effective.MaxDeliveries > 1 && effective.Park == settings.On)
 	if most == e.maxLimit {
 		return
 	}

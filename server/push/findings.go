@@ -3,6 +3,7 @@ package push
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"io"
 	"net/http"
 	"slices"
@@ -74,8 +75,8 @@ func decodePlan(call *server.Call) (*wire.PlanRequest, error) {
 		return nil, errs.New(errs.MessageTooLarge, "a plan's request has at most %d bytes; split the manifest", planBytesMax)
 	}
 	m := new(wire.PlanRequest)
-	if e := request.DecodeUTF8(body, m); e != nil {
-		return nil, e
+	if err := json.Unmarshal(body, m); err != nil { // it skips unknown members, since the CLI may be of another release
+		return nil, errs.New(errs.InvalidBody, "the body is not a plan's request: %v", err)
 	}
 	a := cmp.Or(m.Application, &wire.Application{Source: m.Source})
 	if a.Source != m.Source {

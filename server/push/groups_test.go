@@ -5,12 +5,13 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
 )
 
 func limitsOf(s proto.GroupSettings) string {
-	return fmt.Sprintf("%d deliveries, park %t, %d in flight", s.MaxDeliveries, s.Park, s.MaxConcurrency)
+	return fmt.Sprintf("%d deliveries, park %t, %d in flight", s.MaxDeliveries, s.Park == settings.On, s.MaxConcurrency)
 }
 
 func TestDeletingASubscriptionKeepsTheGroupsOwnSettings(t *testing.T) {
@@ -21,7 +22,7 @@ func TestDeletingASubscriptionKeepsTheGroupsOwnSettings(t *testing.T) {
 			t.Errorf("%s: %s, want %s", when, got, want)
 		}
 	}
-	s := r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: newEndpointServer(t).URL, MaxDeliveries: new(int64(3)), Park: true})
+	s := r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: newEndpointServer(t).URL, MaxDeliveries: new(int64(3)), Park: settings.On})
 	own := api.Settings{"maxConcurrency": 9, "maxDeliveries": 5, "park": true}
 	if _, err := r.ChangeGroup(t.Context(), "orders", "g", own); err != nil {
 		t.Fatal(err)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/server/wire"
 )
@@ -17,7 +18,7 @@ func TestMessageExpiresWhileItsHandlerRuns(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r, app := newRig(t), newEndpointServer(t)
-			s.Topic, s.ConsumerGroup, s.URL, s.Park, s.LeaseSeconds = "t", "g", app.URL, true, n64(600)
+			s.Topic, s.ConsumerGroup, s.URL, s.Park, s.LeaseSeconds = "t", "g", app.URL, settings.On, n64(600)
 			r.create(s)
 			expired := func() *pushed {
 				id := r.publish("t", "x", "Vqs-Retention-Seconds", "60")

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/server/wire"
 )
@@ -81,7 +82,7 @@ func TestAnotherDeploymentFinishesAPush(t *testing.T) {
 
 func TestHandlerErrorReachesTheDeadLetter(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
-	r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, MaxDeliveries: n64(1), Park: true})
+	r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, MaxDeliveries: n64(1), Park: settings.On})
 	for i, c := range []struct {
 		status             int
 		header, body, want string
@@ -102,7 +103,7 @@ func TestHandlerErrorReachesTheDeadLetter(t *testing.T) {
 
 func TestOutageLongerThanTheRetention(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
-	s := wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, MaxDeliveries: n64(5), Park: true, Paused: true, InlineBytesMax: n64(0)}
+	s := wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, MaxDeliveries: n64(5), Park: settings.On, Paused: true, InlineBytesMax: n64(0)}
 	r.create(s)
 	sizes := map[string]int64{}
 	for _, size := range []int{10, 5 << 20} {

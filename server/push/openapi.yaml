@@ -291,6 +291,7 @@ components:
         ready: {type: integer}
         unsettled: {type: integer}
         parked: {type: integer}
+        parkedUndelivered: {type: integer, description: "Those among parked that were never delivered. They do not keep a deployment from being drained."}
     HandOverResult:
       type: object
       required: [redriven, skipped]
@@ -342,7 +343,6 @@ components:
         start: {type: string, enum: [beginning, end]}
         secret: {type: string}
         fileGroup: {type: string, description: "The group that a vercel.json gives the route, before keepGroups."}
-        dropsAfter: {type: integer, description: "The effective maxDeliveries, if park is neither in effect nor explicitly off."}
     PlanSchedule:
       type: object
       required: [name, topic]

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/wire"
 )
@@ -345,7 +346,7 @@ func TestPoison(t *testing.T) {
 			poison++
 			p.reply(500)
 			until(t, "the failure to be recorded", func() error {
-				if g := r.group("orders", "g"); int(g.Redelivered+g.Lost.Total())+g.Unsettled-g.Inflight < poison {
+				if g := r.group("orders", "g"); int(g.Redelivered)+g.Parked+g.Unsettled-g.Inflight < poison {
 					return fmt.Errorf("%+v", g)
 				}
 				return nil
@@ -689,14 +690,14 @@ func TestRoutingOnlyAnswered(t *testing.T) {
 // also when they do not travel with their push and their own time is over.
 func TestRedriven(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
-	w := wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, MaxDeliveries: n64(1), Park: true, ParkedRetentionSeconds: n64(7 * 86400)}
+	w := wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, MaxDeliveries: n64(1), Park: settings.On, ParkedRetentionSeconds: n64(7 * 86400)}
 	r.create(w)
 	want := map[string]string{r.publish("orders", "small"): "small", r.publish("orders", ""): ""}
 	for range want {
 		app.next().reply(500)
 	}
 	r.settled()
-	w.Park, w.ParkedRetentionSeconds = false, nil
+	w.Park, w.ParkedRetentionSeconds = settings.Unset, nil
 	r.create(w)
 	r.advance(25 * time.Hour)
 	if n, err := r.Redrive(t.Context(), "orders", "g", wire.ParkedChange{All: true}); err != nil || n.Count != 2 {

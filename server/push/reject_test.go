@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/server/wire"
 )
@@ -31,7 +32,7 @@ func TestEndpointRejects(t *testing.T) {
 	for topic, s := range map[string]wire.Subscription{
 		"inline": {}, "wholeBatch": {BatchSize: n64(1)}, "byID": {InlineBytesMax: n64(0)}, "batch": {BatchSize: n64(10)},
 	} {
-		s.Topic, s.ConsumerGroup, s.URL, s.Park = topic, "g", app.URL+"/"+topic, true
+		s.Topic, s.ConsumerGroup, s.URL, s.Park = topic, "g", app.URL+"/"+topic, settings.On
 		r.create(s)
 		r.publish(topic, "x")
 		testenv.Eventually(t, "the dead letter of "+topic, func() bool { return r.group(topic, "g").Parked == 1 })

@@ -130,7 +130,7 @@ func (r *retirer) examine(ctx context.Context, c *catalog, m member, w *watch, n
 	case len(m.subs) == 0 && m.RetiredAt > 0 && news && !left.Drained: // follow may have subscribed it again
 		return stopMin, nil
 	case len(m.subs) == 0 && m.RetiredAt > 0:
-		if left.Drained && !usage.Stored && now-m.RetiredAt >= rememberedFor && usage.Idle >= quietPeriod {
+		if left.Drained && len(left.Groups) == 0 && !usage.Stored && now-m.RetiredAt >= rememberedFor && usage.Idle >= quietPeriod {
 			err = r.d.editMember(ctx, m, func(app *application.Record, _ *application.Deployment) { app.Forget(m.ID) })
 		}
 		return 0, err

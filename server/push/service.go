@@ -33,6 +33,7 @@ func (d *Dispatcher) Create(ctx context.Context, w *wire.Subscription, dryRun bo
 			return out, false, false, err
 		}
 		next := *s
+		next.Park = s.Park.AtLevel(d.backend.Status().Level)
 		next.CreatedAt = d.changeTime(old)
 		next.ChangedAt = next.CreatedAt
 		secret, reused, revision := "", false, uint64(0)

@@ -61,7 +61,6 @@ type Subscription struct {
 	Fair              bool     `json:"fair,omitempty"`
 	KeyConcurrency    int64    `json:"keyConcurrency,omitempty"`
 	MaxDeliveries     int64    `json:"maxDeliveries,omitempty"`
-	Park              bool     `json:"park,omitempty"`
 	ParkedRetention   int64    `json:"parkedRetention,omitempty"`
 	InlineMax         int64    `json:"inlineMax"`
 	BatchSize         int64    `json:"batchSize,omitempty"`
@@ -75,6 +74,8 @@ type Subscription struct {
 	ClientCertificate string   `json:"clientCertificate,omitempty"`
 	ClientKey         string   `json:"clientKey,omitempty"`
 	CACertificate     string   `json:"caCertificate,omitempty"`
+	// Park is never Off below feature level 10.
+	Park settings.Choice `json:"park,omitempty"`
 	// Headers has lower-case names. Its values are secrets.
 	Headers map[string]string `json:"headers,omitempty"`
 	// CreatedAt and ChangedAt are Unix ms.

@@ -217,6 +217,9 @@ func (l *topicWorker) resolve() *settings.Effective {
 	r := l.resolved.Load()
 	if r == nil || g != nil && !reflect.DeepEqual(g, r.group) {
 		r = &resolution{l.runner.sub.effectiveIn(g), g}
+		if r.MaxDeliveries > 1 { // see endpoint.bound
+			r.Park = settings.Choose(settings.Parks(l.d.backend.Status().Level, r.Park))
+		}
 		l.resolved.Store(r)
 	}
 	l.runner.ep.bound(l.runner.sub, r.Effective)

@@ -34,7 +34,7 @@ const (
 func TestForwardDeferRelocate(t *testing.T) {
 	t.Parallel()
 	home, away := pair(t, nil)
-	home.manage("PUT", "/v1/topics/short", `{"retentionDefaultSeconds":300}`)
+	home.manage("PUT", "/v1/topics/short", `{"retentionMaxSeconds":300}`)
 	home.send("", "orders", "direct").want(201, "messageId")
 	if r := away.send("", "orders", "forwarded", wire.HeaderIdempotencyKey, "k1").want(201, "messageId"); r.header.Get(wire.HeaderZones) != "1" {
 		t.Errorf("headers of a forwarded response: %v", r.header)
@@ -52,7 +52,7 @@ func TestForwardDeferRelocate(t *testing.T) {
 		want(200, `[{"status":"deferred","messageId":null},{"status":"failed","statusCode":400`)
 	away.send("", "rich", "rich", "Content-Type", "text/x-rich", "X-Tenant", "acme", wire.HeaderDeployment, "dpl_1",
 		wire.HeaderRetention, "5000", wire.HeaderDelay, "1600").want(202, deferred)
-	away.send("", "short", "expires by the topic's default").want(202, deferred)
+	away.send("", "short", "expires by the topic's maximum").want(202, deferred)
 	away.send("", "plain", "plain").want(202, deferred)
 	away.await("the backlog", func(n wire.Neighbour) bool {
 		return n.State == wire.NeighbourDown && n.Deferred == 7 && n.OldestAt != "" && n.DeferredBytes > 0
@@ -76,7 +76,7 @@ func TestForwardDeferRelocate(t *testing.T) {
 			t.Errorf("%s has %v left, want %v", m.Body, got, want)
 		}
 	}
-	left(home.receive("plain", "g")[0], limits.RetentionDefault-1000*time.Second)
+	left(home.receive("plain", "g")[0], limits.RetentionDefault) // it counts from the relocation
 	home.wantBodies("rich", "")
 	home.manage("POST", "/v1/clock/advance", `{"seconds":601,"waitSeconds":0}`)
 	if other := home.receive("rich", "g", wire.HeaderDeployment, "dpl_2"); len(other) > 0 {

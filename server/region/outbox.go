@@ -2,10 +2,12 @@ package region
 
 import (
 	"cmp"
+	"math"
 	"strconv"
 	"strings"
 	"time"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
@@ -103,18 +105,25 @@ func unwrap(d *proto.Delivery, age time.Duration, set func(name, value string)) 
 	set("Content-Type", d.ContentType)
 }
 
-// Backdate shortens the delay and the retention of a relocated message by its age, so that it is due and expires when it would
-// have. Both are rounded up to whole seconds. The error is message_not_found if it has expired.
+// Backdate shortens the delay of a relocated message by its age, and likewise a retention that is a promise to delete it. It is
+// thus due and deleted when it would have been, rounded up to whole seconds. The error is message_not_found if that has passed.
 func (*Router) Backdate(m proto.NewMessage, age time.Duration, topic *proto.TopicSettings) (proto.NewMessage, *errs.Error) {
-	retention := settings.Retention(topic, m.Retention, m.Delay)
+	retention := settings.Retention(feature.Max, topic, m.Retention, limits.RetentionDefault, m.Delay)
+	promised := cmp.Or(topic.RetentionMax, math.MaxInt64)
+	if m.Retention > 0 {
+		promised = retention
+	}
 	age = age.Truncate(time.Second)
+	left := max(promised, retention) - age
 	switch {
 	case m.Delay > retention:
 		return m, errs.New(errs.InvalidHeader, "%s is too long for the message's retention in this topic", wire.HeaderDelay)
-	case age >= retention:
+	case left <= 0:
 		return m, errs.New(errs.MessageNotFound, "the message expired while it was deferred")
+	case left <= retention:
+		m.Retention, m.RetentionDefault = left, false
 	}
-	m.Retention, m.RetentionDefault, m.Delay = retention-age, false, max(m.Delay-age, 0)
+	m.Delay = max(m.Delay-age, 0)
 	return m, nil
 }
 

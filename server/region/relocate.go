@@ -19,7 +19,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/syncutil"
@@ -151,10 +153,13 @@ func (p *pass) rewind(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	group := proto.GroupSettings{MaxDeliveries: 1}
+	if p.router.node.FeatureLevel() < feature.Level10 {
+		group.Park, group.ParkedRetention = settings.On, limits.RetentionMax
+	}
 	_, err = p.router.propose(ctx, &proto.GroupSet{
-		Topic: p.Outbox(), Group: Group, Create: true, Seek: true,
-		Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: limits.RetentionMax},
-		Only:     proto.OnlyMaxDeliveries | proto.OnlyPark | proto.OnlyParkedRetention,
+		Topic: p.Outbox(), Group: Group, Create: true, Seek: true, Settings: &group,
+		Only: proto.OnlyMaxDeliveries | proto.OnlyPark | proto.OnlyParkedRetention,
 	})
 	return err
 }

@@ -29,8 +29,6 @@ type PlanSubscription struct {
 	Secret        string `json:"secret,omitempty"`
 	// FileGroup is the group that a vercel.json gives the route, before keepGroups.
 	FileGroup string `json:"fileGroup,omitempty"`
-	// DropsAfter is the effective maxDeliveries, if park is neither in effect nor explicitly off.
-	DropsAfter int64 `json:"dropsAfter,omitempty"`
 }
 
 // PlanSchedule is the part of a Schedule that decides who gets its ticks.

@@ -45,9 +45,9 @@ type Subscription struct {
 	KeyConcurrency *int64 `json:"keyConcurrency,omitempty"`
 	// MaxDeliveries bounds the deliveries of a message (default: no bound).
 	MaxDeliveries *int64 `json:"maxDeliveries,omitempty"`
-	// Park keeps a message that reaches MaxDeliveries as a dead letter, instead of dropping it.
-	Park bool `json:"park,omitempty"`
-	// ParkedRetentionSeconds is the minimum time for which a dead letter is kept (default: the message's own retention).
+	// Park says whether a message that runs out of time or deliveries becomes a dead letter (default: as in the group).
+	Park settings.Choice `json:"park,omitempty"`
+	// ParkedRetentionSeconds is the minimum time for which a dead letter is kept (default: seven days).
 	ParkedRetentionSeconds *int64 `json:"parkedRetentionSeconds,omitempty"`
 	// Extra holds the group settings that have no struct field. In the API they are ordinary JSON members, but encoding/json skips them:
 	// JSON methods would take over every struct that embeds a Subscription.
@@ -161,7 +161,7 @@ type RotateSecret struct {
 // DeploymentDrain is the response to GET /v1/deployments/{deployment}/drain: a deployment's unfinished messages.
 type DeploymentDrain struct {
 	DeploymentID string `json:"deploymentId"`
-	// Drained is set when nothing is left.
+	// Drained is set when no group has work.
 	Drained bool         `json:"drained"`
 	Groups  []DrainGroup `json:"groups"`
 	// Retiring is set if one of the deployment's subscriptions is.
@@ -209,6 +209,13 @@ type DrainGroup struct {
 	Delayed   uint64 `json:"delayed"`
 	Ready     uint64 `json:"ready"`
 	Unsettled uint64 `json:"unsettled"`
-	// Parked counts dead letters.
-	Parked uint64 `json:"parked"`
+	// Parked counts dead letters, and ParkedUndelivered those among them that were never delivered.
+	Parked            uint64 `json:"parked"`
+	ParkedUndelivered uint64 `json:"parkedUndelivered,omitempty"`
+}
+
+// HasWork reports whether the group keeps its deployment running. Dead letters that were never delivered do not, because
+// a group that was abandoned gets ever more of them.
+func (g DrainGroup) HasWork() bool {
+	return g.Delayed+g.Ready+g.Unsettled+g.Parked > g.ParkedUndelivered
 }

@@ -393,11 +393,11 @@ type GroupRates struct {
 // GroupSettings are a consumer group's configuration.
 type GroupSettings struct {
 	Paused bool `json:"paused"`
-	// MaxDeliveries limits the deliveries of a message; 0 is unlimited. After the last one, the message becomes a dead letter if Park is
-	// set, and is lost otherwise.
+	// MaxDeliveries limits the deliveries of a message; 0 is unlimited.
 	MaxDeliveries uint32 `json:"maxDeliveries"`
-	Park          bool   `json:"park"`
-	// ParkedRetentionSeconds is the minimum time for which a dead letter is kept. With 0 only the message's own retention applies.
+	// Park says whether a message that runs out of time or deliveries becomes a dead letter.
+	Park settings.Choice `json:"park"`
+	// ParkedRetentionSeconds is the minimum time for which a dead letter is kept; 0 is seven days.
 	ParkedRetentionSeconds int64 `json:"parkedRetentionSeconds"`
 	InitialDelaySeconds    int64 `json:"initialDelaySeconds"`
 	// MaxConcurrency bounds the messages under lease, 0 for no bound.

@@ -1,6 +1,7 @@
 -- The delivery rules, shared by all scripts of a consumer group. Their arguments end with the
--- group, max deliveries (0: no limit) and park (1: keep dead letters).
-local park = table.remove(ARGV) == '1'
+-- group, max deliveries (0: no limit) and park (0: unset, 1: true, 2: false).
+local parking = table.remove(ARGV)
+local park = parking ~= '2'
 local deliveries = tonumber((table.remove(ARGV)))
 local group = table.remove(ARGV)
 local leases, nexts, held, aside, parked, why, late = KEYS[5], KEYS[6], KEYS[7], KEYS[8], KEYS[9], KEYS[10], KEYS[11]
@@ -214,8 +215,20 @@ local function missed(id, expires)
   if existed(group, expires) then report('expired', 1) end
 end
 
+-- deadLetterRetention is how long a dead letter is kept, in ms.
+local deadLetterRetention = 7 * 24 * 3600 * 1000
+
+-- outlives reports whether a dead letter may be kept beyond its message's retention. One that the
+-- sender named is a promise to delete.
+local function outlives(id)
+  local entry = parking ~= '1' and redis.call('XRANGE', stream, id, id)[1]
+  return not (entry and field(entry[2], 'tercet-named'))
+end
+
 -- parkAt makes a message a dead letter as of a time.
 local function parkAt(id, h, at)
+  if h.expires > 0 and outlives(id) then h.expires = math.max(h.expires, at + deadLetterRetention) end
+  save(id, h)
   redis.call('ZADD', parked, at, id)
   redis.call('ZADD', parkedOrder, 0, padded(id))
   redis.call('ZREM', nexts, id)
@@ -228,28 +241,21 @@ local function giveUp(id, h, at)
   if park then parkAt(id, h, at) else lose(id, h, 'max_deliveries') end
 end
 
--- expiredRetention is how long a dead letter with the reason "expired" or "rejected" is kept, in ms.
-local expiredRetention = 7 * 24 * 3600 * 1000
-
 -- leaseExpired takes the place of the last error if a dead letter's last lease expired.
 local leaseExpired = 'max_deliveries'
 
 -- parkExpiring parks a message that was delivered without success and expires by the time due, and
--- reports whether it did. The dead letter outlives the message's retention.
+-- reports whether it did.
 local function parkExpiring(id, h, due)
   if not (park and h.count > 0 and h.expires > 0 and h.expires <= due) then return false end
-  local at = math.min(now, h.expires)
-  h.expires = math.max(h.expires, at + expiredRetention)
-  save(id, h)
-  parkAt(id, h, at)
+  if ended(h.expires) and not outlives(id) then return false end
+  parkAt(id, h, math.min(now, h.expires))
   return true
 end
 
 -- reject parks a message whose error is final. The mark has the time, because an older gateway's
 -- redrive leaves it behind.
 local function reject(id, h)
-  if h.expires > 0 then h.expires = math.max(h.expires, now + expiredRetention) end
-  save(id, h)
   parkAt(id, h, now)
   redis.call('HSET', why, 'rejected:' .. id, number(now))
 end

@@ -143,6 +143,9 @@ func write(sh *shard.Shard) error {
 	if err := sh.Delays.Compact(); err != nil {
 		return fmt.Errorf("engine: compacting delayed messages: %w", err)
 	}
+	if err := compactCopies(sh.Store, copies.obsolete); err != nil {
+		return fmt.Errorf("engine: compacting copies of parked messages: %w", err)
+	}
 	sh.Keyspace.Compact(s.Stamp.Cluster)
 	return nil
 }

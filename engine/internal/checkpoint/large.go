@@ -1,6 +1,7 @@
 package checkpoint
 
 import (
+	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/messages/upload"
 	"tercet.dev/tercet/engine/internal/storage/lsm"
 	"tercet.dev/tercet/engine/internal/storage/store"
@@ -29,8 +30,26 @@ func goneLarge(us *upload.Set, applied uint64, now int64) (gone []proto.Large, e
 }
 
 // sweepLarge removes the parts of the large messages that have expired by tick upto.
-func sweepLarge(us *upload.Set, batch lsm.Batch, upto int64) error {
+func sweepLarge(us *upload.Set, batch lsm.Batch, upto int64) (err error) {
+	messages, extensions := us.Store.Cursor(us.Store.Key(store.RowLarge), us.Store.KeyEnd(store.RowLarge)), us.Delays.Extensions()
+	defer messages.Close(&err)
+	defer extensions.Close(&err)
+	extendedUntil := func(id uint64) int64 {
+		if !messages.SeekGE(us.Store.Key(store.RowLarge, id)) || messages.Part(0) != id {
+			return 0
+		}
+		l, _, err := upload.ParseLargeRow(messages.Value())
+		if store.MustRead(err); l.ID.Kind != proto.KindDelayed {
+			return 0
+		}
+		return us.Delays.ExtendedUntil(&extensions, topic.DelayedEntry{Topic: l.Topic, Index: l.ID.Index})
+	}
+	defer us.Store.RecoverPageFault(&err)
 	found, err := us.Store.SweepExpiries(batch, store.RowLargeExpiry, upto, func(topic, upload uint64) {
+		if until := extendedUntil(upload); until > upto {
+			us.Store.Put(batch, nil, store.RowLargeExpiry, uint64(until), topic, upload)
+			return
+		}
 		us.Store.Mu.RLock()
 		defer us.Store.Mu.RUnlock()
 		us.ExpireParts(batch, topic, upload, upto)

@@ -192,7 +192,7 @@ func (sh *Shard) WriteEntry(entry []byte) error {
 			return err
 		}
 	}
-	if len(sh.Topics.Open) == 0 && len(sh.Topics.Delaying) == 0 && len(sh.Uploads.NewParts) == 0 && len(sh.Uploads.NewLarge) == 0 {
+	if len(sh.Topics.Open) == 0 && len(sh.Topics.Delaying) == 0 && len(sh.Uploads.NewParts) == 0 && len(sh.Uploads.NewLarge) == 0 && !sh.Delays.Extends() {
 		return nil
 	}
 	size := 128 * len(sh.Uploads.NewParts)
@@ -212,6 +212,7 @@ func (sh *Shard) WriteEntry(entry []byte) error {
 	}
 	sh.Topics.DrainDelayed(func(t *topic.Topic) { sh.Delays.PutRows(batch, t, entry) })
 	sh.Delays.PutReplaced(batch)
+	sh.Delays.PutExtensions(batch)
 	if err := sh.Uploads.PutParts(batch); err != nil {
 		return err
 	}

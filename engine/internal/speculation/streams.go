@@ -116,6 +116,17 @@ func (o *forkStreams) FlushStreams(db int) {
 	}
 }
 
+func (o *forkStreams) UsedAsStream(key kv.Key) (used bool, err error) {
+	err = (*Speculation)(o).onFork(func(f *fork) error {
+		name := kv.Qualify(key.DB, key.Name)
+		o.streamState.use(name)
+		t, err := f.topic(name)
+		used = t == nil || t.Usage().Streamed
+		return err
+	})
+	return used, err
+}
+
 func (o *forkStreams) StreamBytes(key kv.Key, _ int64) (size int, err error) {
 	err = (*Speculation)(o).onFork(func(f *fork) error {
 		name := kv.Qualify(key.DB, key.Name)

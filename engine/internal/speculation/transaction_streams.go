@@ -57,6 +57,9 @@ func (r *streamRecorder) FlushStreams(db int) {
 	_ = r.change([]byte{apply.ChangeFlush, byte(db)}, func() error { r.streams.FlushStreams(db); return nil })
 }
 
+// UsedAsStream implements kv.Streams.
+func (r *streamRecorder) UsedAsStream(key kv.Key) (bool, error) { return r.streams.UsedAsStream(key) }
+
 // StreamBytes implements kv.Streams.
 func (r *streamRecorder) StreamBytes(key kv.Key, now int64) (int, error) {
 	return r.streams.StreamBytes(key, now)

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
@@ -70,6 +71,11 @@ func patchGroup(x *request.Context, c *proto.GroupSet, g proto.GroupSettings, bo
 	}
 	if err := settings.CheckGroup(&old, &g); err != nil {
 		return errs.New(errs.InvalidBody, "%v", err)
+	}
+	if settings.CheckDeadLetterTopic(feature.Oldest, &g) != nil {
+		if e := x.NeedLevel(feature.Level10, "deadLetterTopic without park: true"); e != nil {
+			return e
+		}
 	}
 	if target := settings.DeadLetterTopic(&g); target != "" && target != settings.DeadLetterTopic(&old) {
 		if e := checkDeadLetterTopic(x, target); e != nil {

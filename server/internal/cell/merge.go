@@ -56,6 +56,7 @@ func mergeGroups(all, parts []proto.GroupInfo, cell route.Cell) []proto.GroupInf
 		g.OldestAt, g.AgeMax, g.CountMax = earliest(g.OldestAt, p.OldestAt), max(g.AgeMax, p.AgeMax), max(g.CountMax, p.CountMax)
 		g.RateLimited = g.RateLimited || p.RateLimited
 		g.ParkedExpiresAt = earliest(g.ParkedExpiresAt, p.ParkedExpiresAt)
+		g.ParkedUndelivered += p.ParkedUndelivered
 		g.ParkedUndeliveredBytes += p.ParkedUndeliveredBytes
 		g.ParkedUndeliveredPercent = max(g.ParkedUndeliveredPercent, p.ParkedUndeliveredPercent) // each cell has the whole limit
 	}

@@ -117,7 +117,7 @@ func (r *rig) do(c proto.Command) raft.Reply {
 }
 
 func (r *rig) configure(topic, target string) {
-	s := proto.GroupSettings{Park: true, MaxDeliveries: 1}
+	s := proto.GroupSettings{Park: settings.On, MaxDeliveries: 1}
 	settings.Groups.Find(settings.DeadLetterTopicName).Set(&s, settings.Value{Names: strings.Fields(target)})
 	r.do(&proto.GroupSet{Topic: topic, Group: "g", Create: true, Settings: &s})
 }

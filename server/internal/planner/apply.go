@@ -64,7 +64,7 @@ func (r *Routing) Apply(m *wire.PlanRequest, record *application.Record, read Re
 		c.after.hosts[endpoint{m.Source, strings.TrimRight(url, "/")}] = record.Deployment(id)
 	}
 	// Repeats take the longest to count, so they get the time that is left.
-	others := slices.Concat(c.stranded(), c.skipped(), c.unrouted(), c.pinnedApart(), c.ticks(), c.dropped(),
+	others := slices.Concat(c.stranded(), c.skipped(), c.unrouted(), c.pinnedApart(), c.ticks(),
 		c.outsideRehearsal(), c.shared(), c.secrets(), c.keepRunning())
 	return slices.Concat(c.sourceCollision(), c.repeats(), others)
 }

@@ -23,7 +23,7 @@ func (c *change) keepRunning() (findings []wire.Finding) {
 			if !g.Polled {
 				continue
 			}
-			if left := c.read.Left(g.Topic, g.Name, d.ID); total(left) > 0 {
+			if left := c.read.Left(g.Topic, g.Name, d.ID); left.HasWork() {
 				findings = appendNew(findings, polled(d.ID, left, !said))
 			}
 		}
@@ -176,10 +176,10 @@ func (r *Routing) rerouteFix(deployment string, g wire.DrainGroup) string {
 	}
 	const text = "choose their handler with "
 	if deployment == "" {
-		return text + shell.Code("tercet subscription create %s --group %s --url URL --max-deliveries 5 --park",
+		return text + shell.Code("tercet subscription create %s --group %s --url URL --max-deliveries 5",
 			g.Topic, label(g.ConsumerGroup))
 	}
-	return text + shell.Code("tercet subscription create %s --group %s --url URL --max-deliveries 5 --park --deployment %s",
+	return text + shell.Code("tercet subscription create %s --group %s --url URL --max-deliveries 5 --deployment %s",
 		g.Topic, label(g.ConsumerGroup), deployment)
 }
 

@@ -202,37 +202,6 @@ func (r *Routing) unservedTicks(s wire.PlanSchedule) wire.Finding {
 	return f
 }
 
-// dropped finds the subscriptions that discard a message after its last delivery.
-func (c *change) dropped() (findings []wire.Finding) {
-	for _, s := range where(c.listed, func(s *Subscription) bool { return s.DropsAfter > 0 }) {
-		f := s.finding(wire.FindingUnhandled, wire.SeverityWarning,
-			fmt.Sprintf("a message is dropped after %s, although `tercet dev` keeps it", plural(uint64(s.DropsAfter), "failed attempt")),
-			"add `park: true` to keep it as a dead letter, or `park: false` if you mean to drop it")
-		if n := c.exhausted(s); n > 0 {
-			f.Severity = wire.SeverityError
-			f.Message = fmt.Sprintf("the lower maxDeliveries drops up to %s at once", plural(n, "failing message"))
-		}
-		findings = append(findings, f)
-	}
-	return findings
-}
-
-// exhausted bounds the messages that await a retry which the subscription's new limit no longer allows.
-func (c *change) exhausted(s *Subscription) (n uint64) {
-	old := c.before.byKey[s.key()]
-	lowers := func(limit int64) bool { return limit == 0 || limit > s.DropsAfter }
-	if old == nil || !lowers(old.MaxDeliveries) {
-		return 0
-	}
-	for _, topic := range c.read.Topics(s.Topic) {
-		g := c.read.Group(topic, s.ConsumerGroup, s.DeploymentID)
-		if g != nil && g.Layers != nil && g.CountMax >= s.DropsAfter && (old.MaxDeliveries > 0 || lowers(int64(g.Layers.Own.MaxDeliveries))) {
-			n += uint64(g.Unsettled - g.Inflight)
-		}
-	}
-	return n
-}
-
 // secrets reports the first subscription whose signing secret changes.
 func (c *change) secrets() []wire.Finding {
 	severity := wire.SeverityWarning

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
@@ -19,7 +20,7 @@ func TestMillionExpireUndelivered(t *testing.T) {
 	endpoint := httptest.NewServer(nil)
 	defer endpoint.Close()
 	q := startQueue(t, 1, `{}`, "--virtual-clock", "--push-allow", "127.0.0.0/8")
-	_, err := q.client.CreateSubscription(t.Context(), wire.Subscription{Topic: "t", ConsumerGroup: "0", URL: endpoint.URL, Park: true, Paused: true}, false)
+	_, err := q.client.CreateSubscription(t.Context(), wire.Subscription{Topic: "t", ConsumerGroup: "0", URL: endpoint.URL, Park: settings.On, Paused: true}, false)
 	q.must(err)
 	q.publish(n, func(int) api.Message { return api.Message{} })
 	q.logPeaks("after publishing")

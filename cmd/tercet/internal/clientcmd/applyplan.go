@@ -30,8 +30,6 @@ type planner struct {
 	// earlyGroups are created before any subscription. Their topics drop a message as soon as the
 	// existing groups have acknowledged it.
 	earlyGroups []settingsChange
-	// dropsAfter has wire.PlanSubscription.DropsAfter for each subscription.
-	dropsAfter []int64
 	// stored and storedSchedules have the source's subscriptions and schedules before the apply.
 	stored          []wire.Subscription
 	storedSchedules []wire.Schedule
@@ -164,7 +162,6 @@ func (p *planner) checkSubscriptions(ctx context.Context) ([]wire.Subscription, 
 		given, _ := item.settings(settings.Subscriptions()) // readManifest has reported the errors
 		groups := p.groupsOf(ctx, &s)
 		item.warn(p.warn, subscriptionWarnings(&s, groups, given)...)
-		p.dropsAfter = append(p.dropsAfter, dropsAfter(&s, groups, given))
 	}
 	others = slices.DeleteFunc(others, func(s wire.Subscription) bool { return p.prune && s.Source == p.source })
 	return append(others, p.subscriptions...), nil
@@ -181,18 +178,6 @@ func (p *planner) planNewGroups(ctx context.Context, s *wire.Subscription, item 
 			p.earlyGroups = append(p.earlyGroups, settingsChange{Topic: t.Name, Group: s.ConsumerGroup, start: wire.Start{At: s.Start}, item: item})
 		}
 	}
-}
-
-// dropsAfter returns the fewest deliveries after which one of a subscription's groups discards a message, or 0. It is also 0
-// if the manifest says park: false.
-func dropsAfter(s *wire.Subscription, groups []settings.Group, given api.Settings) int64 {
-	var fewest uint64
-	for _, own := range groups {
-		if e := effective(s, &own); !e.Park && given["park"] == nil {
-			fewest = settings.Strictest(fewest, uint64(e.MaxDeliveries))
-		}
-	}
-	return int64(fewest)
 }
 
 // topicsOf returns the existing topics that match a pattern. It leaves out those that cannot be read
@@ -252,7 +237,7 @@ func subscriptionWarnings(s *wire.Subscription, groups []settings.Group, given a
 		ofGroup := groupWarnings(&own) // those belong to the group's entry
 		warnings = append(warnings, slices.DeleteFunc(effective(s, &own).Warnings(), func(w string) bool { return slices.Contains(ofGroup, w) })...)
 		for _, setting := range settings.Subscriptions().Nonzero(&own) {
-			if given[setting.Name] == setting.JSON(settings.Value{}) && setting.Get(s).IsZero() {
+			if value, ok := given[setting.Name]; ok && value == setting.JSON(settings.Value{}) && setting.Get(s).IsZero() {
 				warnings = append(warnings, fmt.Sprintf("%s stays %v: a subscription cannot turn off its group's setting; change the group",
 					setting.Name, setting.JSON(setting.Get(&own))))
 			}

@@ -210,7 +210,12 @@ func (c *settingsChange) patch(table settings.Table, current, form any) error {
 	}
 	for _, s := range table.Changed(current, form) {
 		if _, named := c.given[s.Name]; named {
-			text := func(holder any) string { return orDash(fmt.Sprint(s.JSON(s.Get(holder)))) }
+			text := func(holder any) string {
+				if value := s.JSON(s.Get(holder)); value != nil {
+					return orDash(fmt.Sprint(value))
+				}
+				return "default"
+			}
 			c.Fields = append(c.Fields, fmt.Sprintf("%s: %s → %s", s.Name, text(current), text(form)))
 			s.Set(current, s.Get(form))
 		}

@@ -26,8 +26,9 @@ func TestRejectedMessageCausesANotice(t *testing.T) {
 		user.run(0, "release orders --group g --reject --reason declined -- "+m.ReceiptHandle, want)
 	}
 	user.run(0, "send orders first")
+	user.run(0, "group create orders g --park=false")
 	reject("ordinary failure")
-	user.run(0, "group set orders g --park --dead-letter-topic failed")
+	user.run(0, "group set orders g --park=default --dead-letter-topic failed")
 	reject("rejected")
 	user.run(0, "receive failed --wait 20s --ack", `"reason":"rejected","error":"declined","deliveries":2`)
 
@@ -58,7 +59,7 @@ func TestSettingDeadLetterTopic(t *testing.T) {
 	root.with("TERCET_PREVIEW", "pr-1").run(0, apply)
 	root.run(0, "group show preview__pr-1__orders g", "preview__pr-1__failed")
 	for command, want := range map[string]string{
-		"orders g --park=false":               "needs park",
+		"orders g --park=false":               "cannot be combined with park: false",
 		"orders g --dead-letter-topic orders": "must differ",
 		"orders g --dead-letter-topic a,":     "a topic name",
 		"preview__pr-1__orders g" + flags:     "must start with preview__pr-1__",

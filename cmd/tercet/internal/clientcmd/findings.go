@@ -111,7 +111,7 @@ func (p *planner) planRequest() wire.PlanRequest {
 	for i, s := range p.subscriptions {
 		r.Subscriptions = append(r.Subscriptions, wire.PlanSubscription{
 			Topic: s.Topic, ConsumerGroup: s.ConsumerGroup, DeploymentID: s.DeploymentID, URL: s.URL, Start: p.startOf(&s), Secret: s.Secret,
-			FileGroup: fileGroup(p.subscriptionItems[i], s.ConsumerGroup), DropsAfter: p.dropsAfter[i],
+			FileGroup: fileGroup(p.subscriptionItems[i], s.ConsumerGroup),
 		})
 	}
 	for _, c := range p.schedules {

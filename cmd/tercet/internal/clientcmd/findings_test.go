@@ -225,16 +225,6 @@ func TestPlanOfASchedule(t *testing.T) {
 	s.prints("doctor", `ticks of schedule "own"`)
 }
 
-func TestPlanOfMaxDeliveriesWithoutPark(t *testing.T) {
-	s := newSite(t)
-	manifest := "source: shop\nsubscriptions:\n- topic: orders\n  consumerGroup: g\n  url: " + s.app + "/broken\n"
-	s.apply(manifest+"  maxDeliveries: 5", "", true, "dropped after 5 failed attempts", "park: true")
-	s.passes(manifest + "  maxDeliveries: 5\n  park: false")
-	s.order("")
-	s.refuses(manifest+"  maxDeliveries: 1", "drops up to 1 failing message")
-	s.passes(manifest + "  maxDeliveries: 1\ngroups: [{topic: orders, name: g, park: true}]")
-}
-
 func TestPlanOfPinning(t *testing.T) {
 	s := newSite(t)
 	s.passes(s.manifest("a", "null", "orders"))

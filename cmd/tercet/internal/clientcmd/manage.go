@@ -328,7 +328,7 @@ choose another start position or settings. An existing group keeps its position.
 			tercet group create orders billing --at end
 			tercet group create orders billing --ordered
 			tercet group create orders billing --rate 100/s --key-rate 10/m
-			tercet group create orders billing --time 2h --max-deliveries 5 --park`, cobra.ExactArgs(2), func(f *pflag.FlagSet) { flags(f); begin.register(f) },
+			tercet group create orders billing --time 2h --max-deliveries 5`, cobra.ExactArgs(2), func(f *pflag.FlagSet) { flags(f); begin.register(f) },
 			func(ctx context.Context, cl *api.Client, args []string) error {
 				at, err := begin.start(false)
 				if err != nil {
@@ -342,7 +342,7 @@ choose another start position or settings. An existing group keeps its position.
 				return a.printChangedGroup(g, err)
 			}),
 		a.verb("set TOPIC GROUP", "Change a group's settings", "Changes only the settings that you name.", `
-			tercet group set orders billing --max-deliveries 5 --park
+			tercet group set orders billing --max-deliveries 5
 			tercet group set orders billing --max-concurrency 0
 			tercet group set orders billing --park=false -o json`, cobra.ExactArgs(2), flags,
 			func(ctx context.Context, cl *api.Client, args []string) error {

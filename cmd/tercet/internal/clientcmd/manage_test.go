@@ -94,7 +94,7 @@ func TestManageCommands(t *testing.T) {
 	delayed := strings.TrimSpace(expect(cli.ExitOK, "send", "orders", "later", "--delay", "1h"))
 	expect(cli.ExitUsage, "message", "move", "orders", delayed) // without a time nothing is moved
 	contains(expect(cli.ExitOK, "message", "show", "orders", delayed), "delayed")
-	expect(cli.ExitUsage, "message", "move", "orders", delayed, "--delay", "160h")
+	expect(cli.ExitUsage, "message", "move", "orders", delayed, "--delay", "170h")
 	expect(cli.ExitOK, "message", "move", "orders", delayed, "--delay", "0s")
 	expect(cli.ExitOK, "group", "pause", "orders", "mail")
 	if why := c.fails(cli.ExitOK, "receive", "orders", "--group", "mail"); !strings.Contains(why, "tercet group resume orders mail") {

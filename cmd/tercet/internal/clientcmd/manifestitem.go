@@ -82,6 +82,8 @@ func decodeSetting(s *settings.Setting, node *yaml.Node) (v settings.Value, err 
 	var text string
 	err = node.Decode(map[string]any{"boolean": &on, "integer": &number, "string": &text, "array": &v.Names}[s.Type.JSON])
 	switch {
+	case s.Type == settings.Optional:
+		v.N = uint64(settings.Choose(on))
 	case on:
 		v.N = 1
 	case number < 0:

@@ -143,9 +143,9 @@ func TestSettingActsTheSameWhereverItIsGiven(t *testing.T) {
 		// held messages keep their leases after single pushes. first and second count the deliveries before and after the wait.
 		held, first, second, parked int
 	}{
-		"maxDeliveries":          {"2", "", 3, 3, 6, 0},
-		"park":                   {"true", "maxDeliveries: 1,", 3, 3, 3, 3},
-		"parkedRetentionSeconds": {"999999", "maxDeliveries: 1, park: true,", 3, 3, 3, 3},
+		"maxDeliveries":          {"2", "park: false,", 3, 3, 6, 0},
+		"park":                   {"false", "maxDeliveries: 1,", 3, 3, 3, 0},
+		"parkedRetentionSeconds": {"999999", "maxDeliveries: 1,", 3, 3, 3, 3},
 		"initialDelaySeconds":    {"300", "", 0, 0, 3, 0},
 		"maxConcurrency":         {"1", "", 0, 3, 6, 0},
 		"ordered":                {"true", "", 1, 1, 2, 0},
@@ -156,7 +156,7 @@ func TestSettingActsTheSameWhereverItIsGiven(t *testing.T) {
 		"keyRate":                {"1/h", "", 1, 1, 1, 0},
 		"keyBurst":               {"2", "keyRate: 1/h,", 2, 2, 2, 0},
 
-		"parkedUndeliveredBytesMax": {"1", "maxDeliveries: 1, park: true,", 3, 3, 3, 3}, // delivered messages do not count
+		"parkedUndeliveredBytesMax": {"1", "maxDeliveries: 1,", 3, 3, 3, 3}, // delivered messages do not count
 	}
 	c := wholeNode(t)
 	app := serveApp(t, func(w http.ResponseWriter, r *http.Request) {
@@ -198,7 +198,7 @@ func TestSettingActsTheSameWhereverItIsGiven(t *testing.T) {
 			if at.place == "group" {
 				outputs[at.batch] = shown
 			}
-			if shown != outputs[at.batch] || strings.Contains(said, "WARNING") != (s.Name == "maxDeliveries") { // it lacks park
+			if shown != outputs[at.batch] || strings.Contains(said, "WARNING") {
 				t.Errorf("%s in the %s:\n%s%s\nin the group:\n%s", s.Name, at.place, said, shown, outputs[at.batch])
 			}
 			if at.batch != "null" {

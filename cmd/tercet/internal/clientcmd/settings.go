@@ -28,6 +28,8 @@ func settingFlags(table settings.Table, zero string) (api.Settings, func(*pflag.
 			case s.Flag == "":
 			case s.Type == settings.Bool:
 				flags.VarPF(settingFlag{s, given}, s.Flag, "", s.Help).NoOptDefVal = "true"
+			case s.Type == settings.Optional:
+				flags.VarPF(settingFlag{s, given}, s.Flag, "", fmt.Sprintf("%s (--%s=default: %s)", s.Help, s.Flag, s.Default)).NoOptDefVal = "true"
 			case s.Type == settings.Deployment || s.Type == settings.Deployments || s.Type == settings.TopicName:
 				flags.Var(settingFlag{s, given}, s.Flag, s.Help)
 			default:
@@ -41,7 +43,8 @@ func settingFlags(table settings.Table, zero string) (api.Settings, func(*pflag.
 func (f settingFlag) Set(text string) (err error) {
 	var v settings.Value
 	switch s := f.setting; {
-	case s.Type == settings.Bool:
+	case s.Type == settings.Optional && text == "default":
+	case s.Type.JSON == "boolean":
 		f.given[s.Name], err = strconv.ParseBool(text)
 		return err
 	case s.Type == settings.Deployment:
@@ -74,7 +77,7 @@ func (f settingFlag) String() string {
 // Type implements pflag.Value.
 func (f settingFlag) Type() string {
 	switch f.setting.Type {
-	case settings.Bool:
+	case settings.Bool, settings.Optional:
 		return "bool"
 	case settings.Seconds:
 		return "time"

@@ -75,8 +75,8 @@ func (a *app) releaseCommand() *cobra.Command {
 		Long: `Ends the leases. The messages are redelivered after --delay. --reason is recorded as each message's last
 error, which tercet message show and tercet parked list display.
 
-With --reject the error is final, and the messages become dead letters at once. In a group without
---park they are released as usual, with a warning.`,
+With --reject the error is final, and the messages become dead letters at once. In a group with
+--park=false they are released as usual, with a warning.`,
 		Example: cli.Examples(`
 			tercet release orders --group billing RECEIPT
 			tercet receive orders -o json | jq -r .receiptHandle | xargs tercet release orders

@@ -290,9 +290,7 @@ func showSubscription(w io.Writer, s *wire.Subscription) error {
 // afterDeliveries says what becomes of a message after its last delivery.
 func afterDeliveries(s *wire.Subscription) string {
 	switch {
-	case s.MaxDeliveries == nil && !s.Park:
-		return "-"
-	case !s.Park:
+	case s.Park == settings.Off:
 		return "dropped"
 	case s.ParkedRetentionSeconds != nil:
 		return "parked for " + seconds(s.ParkedRetentionSeconds) + " at least"
@@ -411,7 +409,7 @@ that are pushed to its URL. Its own no longer count once it has retired.`,
 			}
 			findings := a.targetFindings(d.Findings)
 			err = a.Print(d, func(w io.Writer) error {
-				if d.Drained {
+				if d.Drained && len(d.Groups) == 0 {
 					_, err := fmt.Fprintln(w, "nothing is left")
 					return err
 				}

@@ -37,9 +37,9 @@ func TestOutputNamesItsCluster(t *testing.T) {
 	manifest := clitest.File(t, "topics: [{name: orders}]")
 	for _, c := range []struct{ variable, value, line, want string }{
 		{"", "", "context set copy --server " + url, ""},
-		{"", "", "doctor --server " + url, "create DEST --server " + url + "`"},
-		{"TERCET_SERVER", url, "doctor -o json", "create DEST --server " + url + "`"},
-		{"TERCET_CONTEXT", "copy", "doctor", "create DEST --context copy`"},
+		{"", "", "doctor --server " + url, "create DEST --encrypt-to KEY --server " + url + "`"},
+		{"TERCET_SERVER", url, "doctor -o json", "create DEST --encrypt-to KEY --server " + url + "`"},
+		{"TERCET_CONTEXT", "copy", "doctor", "create DEST --encrypt-to KEY --context copy`"},
 		{"", "", "schedule show none --context copy", "tercet schedule list --context copy shows"},
 		{"", "", "context use copy", ""},
 		{"TERCET_URL", "https://q1:7300", "apply -f " + manifest, "nothing was changed, because TERCET_URL (https://q1:7300)"},

@@ -31,13 +31,7 @@ func TestWarnings(t *testing.T) {
 		return stderr
 	}
 
-	for args, want := range map[string]int{"x --delay 24h --retention 24h": 1, "x --delay 24h": 0, "--jsonl --batch 1 --delay 24h --retention 24h": 1} {
-		got := stderr("1\n2\n3\n", append([]string{"send", "later"}, strings.Fields(args)...)...)
-		if strings.Count(got, "will expire undelivered") != want {
-			t.Errorf("send %s: %q", args, got)
-		}
-	}
-
+	c.must("send", "later", "x")
 	const schedule = "schedule create s --topic t --cron @daily --dry-run "
 	for args, want := range map[string]int{
 		schedule + "--deployment= --message-key= --timezone= --missed= --content-type= --body-file=": 6, schedule + "--body=": 0,

@@ -117,7 +117,6 @@ func (a *app) applyVercel(ctx context.Context, cl *api.Client, o devOptions, sec
 		return err
 	}
 	for i := range subs {
-		subs[i].Park = true // vercel.json cannot ask for dead letters
 		// An existing subscription keeps its secret, which the application may have. ApplySubscriptions reports an invalid one.
 		if planned, err := cl.CreateSubscription(ctx, subs[i], true); err == nil && planned.Change == "created" {
 			subs[i].Secret = secret

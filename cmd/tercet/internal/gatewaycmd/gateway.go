@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strconv"
 	"strings"
 	"time"
 
@@ -21,6 +22,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/upstream"
 	"tercet.dev/tercet/compat/contact"
 	"tercet.dev/tercet/compat/gateway"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/daemon"
 )
@@ -39,7 +41,8 @@ type gatewayOptions struct {
 	requireDurability string
 	consumer          string
 	maxDeliveries     int
-	park, insecure    bool
+	park              settings.Choice
+	insecure          bool
 	log               process.LogOptions
 	security          daemon.SecurityConfig
 	contact           contact.Options
@@ -60,7 +63,12 @@ func (o *gatewayOptions) registerServing(f *pflag.FlagSet) {
 	f.StringSliceVar(&o.publicHosts, "public-host", nil, "host `names` to accept in the Host header, besides IP addresses and localhost; * for any")
 	f.StringVar(&o.consumer, "consumer", "tercet", "consumer `name` of leased messages in XPENDING")
 	f.IntVar(&o.maxDeliveries, "max-deliveries", 0, "maximum number of deliveries per message and group; 0 for no limit")
-	f.BoolVar(&o.park, "park", false, "keep messages that reach --max-deliveries as dead letters instead of dropping them")
+	f.BoolFunc("park", "keep delivered messages that run out of time or deliveries as dead letters (default: on, but not beyond a retention that the sender named)",
+		func(text string) error {
+			on, err := strconv.ParseBool(text)
+			o.park = settings.Choose(on)
+			return err
+		})
 	process.RegisterContact(f, &o.contact)
 	f.BoolVar(&o.insecure, "insecure", false, "allow non-loopback addresses without authentication")
 	o.log.Register(f, "info")

@@ -25,7 +25,7 @@ func (r *reader) inspect(ctx context.Context, of, name string, args ...string) e
 	fields, err := r.do(ctx, r.key, name, args...).AsMap()
 	for _, field := range slices.Sorted(maps.Keys(fields)) {
 		switch value := info(fields).text(field); {
-		case value == "" || value == "0" || value == "no":
+		case value == "" || value == "0" || value == "default" && field == "park" || value == "no" && field != "park":
 		case field == "delayed":
 			r.leftOut(value + " delayed messages")
 		case field == "parked":

@@ -29,7 +29,7 @@ func TestWhatOnlyTercetStoresIsKeptOrReported(t *testing.T) {
 	}
 	to.run("XADD delayed IDMP p 1 DELAY 600 * f v", "TERCET SETSTREAM settings MAXENTRIES 9", "TERCET SETGROUP group g PAUSED yes",
 		"TERCET SETGROUP parked g MAXDELIVERIES 5 PARK yes", "XREADGROUP GROUP g c STREAMS parked >", "XNACK parked g FATAL IDS 1 1-1",
-		"TERCET SETGROUP parked g MAXDELIVERIES 0 PARK no", "XADD http 2-1 body b content-type text/plain", "XADD http 3-1 f v")
+		"TERCET SETGROUP parked g MAXDELIVERIES 0 PARK default", "XADD http 2-1 body b content-type text/plain", "XADD http 3-1 f v")
 	if report := copyKeys(t, to, from, Options{VerifyOnly: true}); report.Partial != 5 || report.Topics != 6 {
 		t.Errorf("as a source: %+v", report)
 	}

@@ -55,6 +55,11 @@ func parseSetting(s *settings.Setting, text []byte) (v settings.Value, want stri
 	case s.Type == settings.Bool && command.Is(text, "no"):
 	case s.Type == settings.Bool:
 		want = "YES or NO"
+	case s.Type == settings.Optional && (command.Is(text, "yes") || command.Is(text, "no")):
+		v.N = uint64(settings.Choose(command.Is(text, "yes")))
+	case s.Type == settings.Optional && !command.Is(text, "default"):
+		want = "YES, NO or DEFAULT"
+	case s.Type == settings.Optional:
 	case s.Type.JSON == "integer":
 		low, high := s.Min, s.Max
 		if s.ValkeyMax > 0 {
@@ -92,6 +97,8 @@ func writeValues(w *resp.Buffer, table settings.Table, holder any) {
 		switch v := s.JSON(s.Get(holder)).(type) {
 		case bool:
 			w.String(map[bool]string{true: "yes", false: "no"}[v])
+		case nil:
+			w.String("default")
 		case uint64:
 			w.Int(int64(v))
 		case []string:
@@ -105,8 +112,11 @@ func writeValues(w *resp.Buffer, table settings.Table, holder any) {
 func settingsHelp(table settings.Table) (lines []string) {
 	for _, s := range offered(table) {
 		syntax := "<" + s.Type.Syntax + ">"
-		if s.Type == settings.Bool {
+		switch s.Type {
+		case settings.Bool:
 			syntax = "YES|NO"
+		case settings.Optional:
+			syntax = "YES|NO|DEFAULT"
 		}
 		lines = append(lines, "    * "+strings.ToUpper(s.Valkey)+" "+syntax, "      "+s.Sentence())
 	}
@@ -124,7 +134,7 @@ func buildSetGroup(parser *Parser, a [][]byte) (operation.Op, error) {
 	return operation.Op{Command: set, Size: len(key) + len(group) + 64,
 		Format: func(w *resp.Buffer, r *proto.Result, _ *proto.Answer) {
 			if r.Code == errs.Conflict {
-				w.Error("ERR the group's deadLetterTopic needs PARK YES")
+				w.Error("ERR the group's deadLetterTopic needs dead letters: use PARK YES")
 			} else if !noGroup(w, r, key, group) {
 				w.OK()
 			}

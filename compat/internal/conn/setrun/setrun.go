@@ -62,13 +62,13 @@ func (r *Run) End() []byte {
 
 // Format writes the replies to a run of n SETs.
 func Format(w *resp.Buffer, n int, r *proto.Result, err error) {
-	var sealed [setsMax]bool
-	if err == nil && r.Code == errs.OK && !readSealed(r.Stream, sealed[:n]) {
+	var refused [setsMax]errs.Code
+	if err == nil && r.Code == errs.OK && !readSkipped(r.Stream, refused[:n]) {
 		err = errs.Of(errs.OutcomeUnknown)
 	}
-	for _, moved := range sealed[:n] {
-		if moved {
-			w.Error(render.CodeText(errs.Moved))
+	for _, code := range refused[:n] {
+		if code != errs.OK {
+			w.Error(render.CodeText(code))
 		} else {
 			render.Outcome(w, render.OK, r, err)
 		}
@@ -78,19 +78,23 @@ func Format(w *resp.Buffer, n int, r *proto.Result, err error) {
 // FormatOne is Format for a run of one SET.
 func FormatOne(w *resp.Buffer, r *proto.Result, _ *proto.Answer) { Format(w, 1, r, nil) }
 
-// readSealed marks the SETs that kv.SetEach has skipped, and reports whether its reply is valid.
-func readSealed(result *proto.StreamResult, sealed []bool) bool {
+// readSkipped sets the errors of the SETs that kv.SetEach has skipped, and reports whether its reply is valid.
+func readSkipped(result *proto.StreamResult, refused []errs.Code) bool {
 	if result == nil {
 		return false
 	}
 	r := codec.Reader{Rest: result.Value}
 	reply, count := kv.ReadHead(&r)
 	for range count {
-		position, _ := kv.ReadHead(&r)
-		if uint64(position.Int) >= uint64(len(sealed)) {
+		item, _ := kv.ReadHead(&r)
+		position, code := item.Int, errs.Moved
+		if position < 0 {
+			position, code = ^position, errs.WrongType
+		}
+		if position >= int64(len(refused)) {
 			return false
 		}
-		sealed[position.Int] = true
+		refused[position] = code
 	}
 	return reply.Type == kv.TypeArray && r.Err() == nil
 }

@@ -65,6 +65,7 @@ func init() {
 		proto.CmdGroupOverride: proto.Decoded(queue.OverrideGroup),
 		proto.CmdLose:          proto.Decoded(queue.Lose),
 		proto.CmdPrepare:       proto.Decoded(infallible(queue.Prepare)),
+		proto.CmdShed:          proto.Decoded(infallible(queue.Shed)),
 		proto.CmdAnnounced:     proto.Decoded(infallible(queue.MarkAnnounced)),
 		proto.CmdHold:          applyHold,
 

@@ -129,6 +129,7 @@ func (*trialStreams) ExpireStream(int, []byte, kv.Expiry) {}
 func (*trialStreams) MoveStream(_, _ kv.Key) error        { return nil }
 func (*trialStreams) FlushStreams(int)                    {}
 
+func (*trialStreams) UsedAsStream(kv.Key) (bool, error)      { return true, nil }
 func (*trialStreams) StreamBytes(kv.Key, int64) (int, error) { return 0, nil }
 
 func (s *trialStreams) CopyStream(_, _ kv.Key) error {

@@ -151,7 +151,7 @@ func copyParts(us *upload.Set, t *topic.Topic, c *proto.RecordCopy) error {
 		l.CRC = crc32.Update(l.CRC, proto.Castagnoli, data)
 		us.NewParts = append(us.NewParts, upload.Part{Topic: l.Topic, Upload: l.Upload, Number: n, Data: data})
 	}
-	expiry := block.ExpiryAfter(us.Store.Stamp.Cluster, c.Retention)
+	expiry := block.ExpiryAfter(us.Store.Stamp.Cluster, block.Retention(c.Retention))
 	us.NewLarge = append(us.NewLarge, upload.NewLarge{Topic: t.Inc, Large: *l, ID: proto.MessageID{Shard: us.Store.Config.Shard, Index: us.Store.Index, Pos: us.Store.Pos, Kind: proto.KindPlain}, Expiry: expiry})
 	return nil
 }

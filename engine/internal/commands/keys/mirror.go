@@ -77,6 +77,12 @@ func (m *Mirror) FlushStreams(db int) {
 	(*shard.Shard)(m).Store.AllKeysChanged(1 << db)
 }
 
+// UsedAsStream implements kv.Streams.
+func (m *Mirror) UsedAsStream(key kv.Key) (bool, error) {
+	t := m.Topics.ByName[kv.Qualify(key.DB, key.Name)]
+	return t == nil || t.Usage().Streamed, nil
+}
+
 // StreamBytes implements kv.Streams.
 func (m *Mirror) StreamBytes(key kv.Key, now int64) (int, error) {
 	t := m.Topics.ByName[kv.Qualify(key.DB, key.Name)]

@@ -85,3 +85,12 @@ func loseDelayed(sh *shard.Shard, t *topic.Topic, id proto.MessageID) (bool, err
 	}
 	return true, nil
 }
+
+// Shed applies proto.Shed.
+func Shed(sh *shard.Shard, c *proto.Shed, res *proto.Result) {
+	if sh.Store.Level < feature.Level10 {
+		res.Code = errs.BadRequest
+		return
+	}
+	res.Count = int64(sh.Groups.Shed(c.Room))
+}

@@ -384,7 +384,7 @@ func receiveMessage(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) 
 		wait(errs.DeliveryRateLimit, nextToken)
 		return nil
 	case l == nil:
-		l = g.StartFirstLease(off, b.Dep(i), b.StreamOf(i), b.Expiry(i), now, v.Visibility)
+		l = g.StartFirstLease(b, i, now, v.Visibility)
 	default:
 		g.StartLease(off, l, now, v.Visibility)
 	}
@@ -467,6 +467,8 @@ func settle(gs *group.Set, g *group.Group, rc proto.Receipt, v *proto.SettleView
 	releases := v.Op == proto.Release || v.Op == proto.Reject || postpones || v.Op == proto.HandOff || v.Visibility == 0
 	switch {
 	case l == nil || l.State() == group.AckedAhead, len(v.Deployment) > 0 && l.Dep() != gs.Topics.DeploymentOf(v.Deployment):
+		return errs.MessageNotFound, nil
+	case gs.Audit(g).ExpiredForConsumers(rc.Offset, l):
 		return errs.MessageNotFound, nil
 	case l.Epoch() != rc.Epoch:
 		return errs.NotHolder, nil

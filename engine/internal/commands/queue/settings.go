@@ -111,7 +111,8 @@ func SetGroup(sh *shard.Shard, c *proto.GroupSet, res *proto.Result) error {
 			s = new(g.OwnSettings())
 			settings.Groups.Selected(c.Only, c.Also).Copy(s, c.Settings)
 		}
-		if settings.CheckDeadLetterTopic(s) != nil {
+		s = proto.ResolveSettings(s, sh.Store.Stamp.Cluster)
+		if s.Park = s.Park.AtLevel(sh.Store.Level); settings.CheckDeadLetterTopic(sh.Store.Level, s) != nil {
 			res.Code = errs.Conflict
 			return nil
 		}
@@ -120,7 +121,7 @@ func SetGroup(sh *shard.Shard, c *proto.GroupSet, res *proto.Result) error {
 			override = &l.Override
 		}
 		var err error
-		res.Code, err = sh.Groups.Configure(g, proto.ResolveSettings(s, sh.Store.Stamp.Cluster), override, c.Seek)
+		res.Code, err = sh.Groups.Configure(g, s, override, c.Seek)
 		if res.Code != errs.OK || err != nil {
 			return err
 		}

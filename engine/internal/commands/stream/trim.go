@@ -64,7 +64,7 @@ func trim(gs *group.Set, t *topic.Topic, c *proto.Trim) (uint64, error) {
 		trimBelow(gs, t, to)
 	default:
 		for _, g := range group.Of(t).ByInc {
-			if g.Settings.Park {
+			if g.Parks() {
 				gs.Fold(g) // dead-letter the entries that ran out of deliveries before this trim
 			}
 		}

@@ -258,6 +258,7 @@ func (gs *Set) restore(g *Group, dep uint64) {
 // from an offset on, and set some aside.
 func (gs *Set) NoticeAppended(t *topic.Topic, from uint64) {
 	gs.noteExpiries(t, from)
+	gs.noteUnclaimed(t, from)
 	if gs.Store.Fork != nil { // a script's entries have no deployment
 		return
 	}
@@ -296,9 +297,9 @@ func (gs *Set) setAside(g *Group, b *block.Block, i uint32) {
 		g.Advance(off + 1)
 		return
 	}
-	l := g.insert(off, b.Dep(i), b.StreamOf(i))
+	l := g.insert(b, i)
 	g.epoch++
-	l.epoch, l.deliveredAt, l.expiry = g.epoch, gs.Store.Stamp.Cluster, b.Expiry(i)
+	l.epoch, l.deliveredAt = g.epoch, gs.Store.Stamp.Cluster
 	g.ackAhead(off, l)
 	g.schedule(&g.Expiring, order.Timer{At: l.expiry, Off: off})
 	gs.Store.DirtyBytes.Add(48)

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"slices"
@@ -138,7 +139,7 @@ func (c *Chunk) find(low uint16) *Lease {
 func (c *Chunk) AppendRow(b []byte, g *Group, now int64) []byte {
 	n := 0
 	more := false // whether any message in the chunk needs the row's optional fields
-	sized := false
+	sized, promised := false, false
 	for i := range c.slots {
 		l := &c.slots[i]
 		if l.state == slotFree {
@@ -147,13 +148,13 @@ func (c *Chunk) AppendRow(b []byte, g *Group, now int64) []byte {
 		if v, ok := g.View(c.offset(l), l, now); ok {
 			n++
 			more = more || v.retained || l.exempt != 0 || l.dep != 0 || c.noteOf(&v) != ""
-			sized = sized || c.sizeOf(&v) > 0
+			sized, promised = sized || c.sizeOf(&v) > 0, promised || v.deleteBy != 0
 		}
 	}
 	if n == 0 {
 		return nil
 	}
-	b = append(b, store.RowVersion, proto.Flags(more, sized))
+	b = append(b, store.RowVersion, proto.Flags(more, sized, promised))
 	b = binary.AppendUvarint(b, uint64(n))
 	var low uint16
 	var granted int64
@@ -215,6 +216,9 @@ func (c *Chunk) AppendRow(b []byte, g *Group, now int64) []byte {
 		if sized {
 			b = binary.AppendUvarint(b, c.sizeOf(l))
 		}
+		if promised {
+			b = appendTime(b, cmp.Or(l.deleteBy, order.Never), l.expiry)
+		}
 		low, granted, epoch, ms = l.low, l.deliveredAt, l.epoch, l.streamID.Ms
 	}
 	return b
@@ -263,8 +267,8 @@ func ParseChunk(g *Group, key uint64, row []byte) (*Chunk, error) {
 	if v := r.Byte(); v != store.RowVersion {
 		return nil, store.RowError(store.RowChunk, v)
 	}
-	flags := r.Flags(2)
-	more, sized := flags&1 != 0, flags&2 != 0
+	flags := r.Flags(3)
+	more, sized, promised := flags&1 != 0, flags&2 != 0, flags&4 != 0
 	n := r.Count(10)
 	mask := uint64(1)<<g.shift - 1
 	if uint64(n) > mask+1 {
@@ -309,6 +313,11 @@ func ParseChunk(g *Group, key uint64, row []byte) (*Chunk, error) {
 		}
 		if sized {
 			c.setSize(l.low, uint32(r.UpTo(1<<32-1)))
+		}
+		if promised {
+			if at := parseTime(&r, l.expiry); at != order.Never {
+				l.deleteBy = at
+			}
 		}
 		if r.Failed || state&countsBit != 0 && handoffs|claims == 0 || l.state == slotFree || l.state > DeadLetter ||
 			l.reason > proto.ParkReasonLast || l.reason != proto.ParkUnknown && l.state != DeadLetter {

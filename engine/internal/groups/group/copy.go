@@ -129,7 +129,7 @@ func (gs *Set) CopyGroup(t *topic.Topic, from *Group, p *CopyPlan) error {
 		g.Parts[dep] = n
 	}
 	g.countBehind()
-	gs.add(t, g)
+	gs.addNew(t, g)
 	if err := gs.copyLeases(g, from, p, now); err != nil {
 		return err
 	}
@@ -162,6 +162,9 @@ func (gs *Set) copyLeases(g, from *Group, p *CopyPlan, now int64) error {
 		l.flags, l.low = l.flags&flagEarly, uint16(to%(1<<g.shift))
 		if it.Block != nil && !l.retained && it.Expiry != order.Never {
 			l.expiry = now + (it.Expiry-now+999)/1000*1000 // rounded up to seconds, like the copied record's retention
+		}
+		if l.deleteBy != 0 && !l.retained {
+			l.deleteBy = max(l.deleteBy, l.expiry)
 		}
 		all = append(all, placed{to, l, from.RecordedError(off, &l)})
 	})

@@ -1,7 +1,6 @@
 package group
 
 import (
-	"cmp"
 	"strings"
 	"time"
 
@@ -30,7 +29,8 @@ func (g *Group) outOfTime(off uint64, l *Lease, at int64) bool {
 		return false
 	}
 	evenUndelivered := g.parking != nil || l.reason == wasRedriven && *g.level >= feature.Level7
-	return (l.Attempts() > 0 || evenUndelivered) && g.keepsDeadLetter(off, l)
+	return (l.Attempts() > 0 || evenUndelivered) && g.keepsDeadLetter(off, l) &&
+		(l.deleteBy == 0 || l.deleteBy > l.expiry || g.policy(l).insists())
 }
 
 // keepsDeadLetter reports whether a message that is out of deliveries becomes a dead letter. A deleted message does not, since it could be neither
@@ -39,25 +39,22 @@ func (g *Group) keepsDeadLetter(off uint64, l *Lease) bool {
 	return g.parks(l) && (*g.level < feature.Level2 || !g.Topic.Removed(off))
 }
 
-// expiredRetention is how long a dead letter with the reason ParkExpired is kept by default. The
-// usual default, the rest of the message's retention, would leave no time to see it. From feature
-// level 7 it is the default for all dead letters of a push subscription, and from level 9 for rejected
-// messages and in a group with a deadLetterTopic.
-const expiredRetention = 7 * 24 * time.Hour
+// deadLetterRetention is how long a dead letter is kept by default. Below feature level 10, some are kept only
+// for the rest of their message's retention.
+const deadLetterRetention = 7 * 24 * time.Hour
 
 func (g *Group) asDeadLetter(l *Lease, why proto.ParkReason) Lease {
 	p := *l
 	p.state, p.flags, p.routed, p.consumer, p.reason, p.coalesced = DeadLetter, g.notices.flags(), false, 0, why, false
-	keep := g.policy(l).parkedRetention
-	if why == proto.ParkExpired || why == proto.ParkRejected && *g.level >= feature.Level9 || g.notices.enabled {
-		keep = cmp.Or(keep, expiredRetention)
-	}
+	policy := g.policy(l)
+	outlives := *g.level >= feature.Level10 || policy.parkedRetention > 0 || g.notices.enabled ||
+		why == proto.ParkExpired || why == proto.ParkRejected && *g.level >= feature.Level9
 	// A release dates its dead letter before the expiry.
 	if why == proto.ParkExpired && l.state == Leased && l.deadline == l.expiry && *g.level >= feature.Level8 {
 		p.flags |= flagUnsettled
 	}
-	if keep > 0 && p.expiry != order.Never {
-		if until := p.deadline + keep.Milliseconds(); until > p.expiry {
+	if outlives && p.expiry != order.Never {
+		if until := policy.keptUntil(p.deadline, p.deleteBy); until > p.expiry {
 			p.expiry, p.retained = until, true
 		}
 	}
@@ -130,7 +127,7 @@ func (gs *Set) FailDelivery(g *Group, off uint64, l *Lease, retryAt int64, text 
 	case g.Exhausted(l):
 		g.Exhaust(off, l, gs.Store.Stamp.Cluster, proto.ParkReleased)
 		gs.NoteAcknowledged(g, off)
-	case g.outOfTime(off, l, retryAt):
+	case g.outOfTime(off, l, retryAt), l.expiry <= retryAt && gs.Store.Level >= feature.Level10 && g.keepsDeadLetter(off, l):
 		g.Exhaust(off, l, gs.Store.Stamp.Cluster, proto.ParkExpired)
 	default:
 		g.release(off, l, retryAt)

@@ -17,7 +17,7 @@ import (
 func (gs *Set) DeliverNew(ds []proto.Delivery, g *Group, b *block.Block, i uint32, visibility int64) []proto.Delivery {
 	off := b.Base + uint64(i)
 	g.entriesRead = -1 // XINFO then estimates it: maintaining it would slow every receive
-	l := g.StartFirstLease(off, b.Dep(i), b.StreamOf(i), b.Expiry(i), gs.Store.Stamp.Cluster, visibility)
+	l := g.StartFirstLease(b, i, gs.Store.Stamp.Cluster, visibility)
 	if key := b.Key(i); key.Coalesces() && gs.ClaimKey(g, off, l, key.ID()) != errs.OK {
 		return ds
 	}

@@ -157,8 +157,9 @@ func (g *Group) touch(off uint64) {
 	g.entryChanged(off)
 }
 
-// insert adds an unacknowledged-set entry for the message at off, which must not have one yet.
-func (g *Group) insert(off, dep uint64, stream proto.StreamID) *Lease {
+// insert adds an unacknowledged-set entry for message at of b, which must not have one yet.
+func (g *Group) insert(b *block.Block, at uint32) *Lease {
+	off, dep, stream := b.Base+uint64(at), b.Dep(at), b.StreamOf(at)
 	g.losses.Forget(off)
 	c := g.chunk(off)
 	if c == nil {
@@ -171,11 +172,10 @@ func (g *Group) insert(off, dep uint64, stream proto.StreamID) *Lease {
 	c.extendIDBounds(stream, c.live == 0)
 	i, ok := c.at(low)
 	if !ok {
-		c.slots = slices.Insert(c.slots, i, Lease{low: low, dep: dep, streamID: stream})
+		c.slots = slices.Insert(c.slots, i, Lease{})
 		g.pager.charge(c)
-	} else {
-		c.slots[i] = Lease{low: low, dep: dep, streamID: stream}
 	}
+	c.slots[i] = Lease{low: low, dep: dep, streamID: stream, expiry: b.Expiry(at), deleteBy: g.promise(b, at)}
 	c.live++
 	c.dirty, g.dirty, c.idleRankMin = true, true, 0
 	g.tracked++
@@ -273,12 +273,12 @@ func (g *Group) TakeOver(off uint64, l *Lease, now, visibility int64) {
 }
 
 // StartFirstLease adds an entry for a message's first delivery and leases it.
-func (g *Group) StartFirstLease(off, dep uint64, stream proto.StreamID, expiry, now, visibility int64) *Lease {
+func (g *Group) StartFirstLease(b *block.Block, i uint32, now, visibility int64) *Lease {
+	off := b.Base + uint64(i)
 	g.received(off)
-	l := g.insert(off, dep, stream)
-	l.expiry = expiry
+	l := g.insert(b, i)
 	g.StartLease(off, l, now, visibility)
-	g.schedule(&g.Expiring, order.Timer{At: expiry, Off: off})
+	g.schedule(&g.Expiring, order.Timer{At: l.expiry, Off: off})
 	return l
 }
 

@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/messages/topictest"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 )
 
 const visibility = 30_000
@@ -34,7 +35,7 @@ func newFixture(t *testing.T) *fixture {
 	f.Publish(make([]topic.Message, 6)...)
 	f.gs = emptySet(f.Topics)
 	f.g, _ = f.gs.Ensure(f.Topic, []byte("g"), false)
-	_, err := f.gs.Configure(f.g, &proto.GroupSettings{MaxDeliveries: 2, Park: true}, nil, false)
+	_, err := f.gs.Configure(f.g, &proto.GroupSettings{MaxDeliveries: 2, Park: settings.On}, nil, false)
 	f.Must(err)
 	f.k, _ = f.gs.EnsureConsumer(f.g, "k")
 	f.receive()

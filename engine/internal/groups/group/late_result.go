@@ -1,6 +1,7 @@
 package group
 
 import (
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 )
@@ -11,6 +12,12 @@ import (
 
 // AwaitsResult reports whether the entry is a dead letter whose last delivery can still be acknowledged or released.
 func (l *Lease) AwaitsResult() bool { return l.flags&flagUnsettled != 0 }
+
+// ExpiredForConsumers reports whether, from feature level 10, an entry is a dead letter that has outlived its message and awaits no
+// result. A consumer cannot tell it from a message that was deleted.
+func (a Auditor) ExpiredForConsumers(off uint64, l *Lease) bool {
+	return l.state == DeadLetter && !l.AwaitsResult() && a.Gs.Store.Level >= feature.Level10 && a.outlivesMessage(off, l)
+}
 
 // SettleLate applies a delivery's result to the dead letter that awaits it: an acknowledgement removes the
 // dead letter, and a release records the error.

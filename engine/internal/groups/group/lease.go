@@ -12,7 +12,10 @@ type Lease struct {
 	// deliveredAt is the time of the last delivery. deadline is when the lease ends or, for a released message, when it becomes deliverable.
 	// expiry is when the message expires. All are in cluster time.
 	deliveredAt, deadline, expiry int64
-	streamID                      proto.StreamID
+	// deleteBy is the time beyond which only an explicit setting keeps the message as a dead letter, or 0 for none. It is set from
+	// feature level 10: see Group.promise.
+	deleteBy int64
+	streamID proto.StreamID
 	// epoch is the group-wide sequence number of this message's latest lease.
 	epoch    uint64
 	count    uint32
@@ -65,6 +68,11 @@ const (
 
 // Idle reports whether the message is acknowledged or a dead letter, so that it has no lease or retry timer, only an expiry.
 func (l *Lease) Idle() bool { return l.state >= AckedAhead }
+
+// unsent reports whether the message is a dead letter that was never delivered.
+func (l *Lease) unsent() bool {
+	return l.state == DeadLetter && l.reason == proto.ParkExpired && l.count == 0
+}
 
 // Running reports whether the entry counts as a live lease: it is leased, and Group.Fold has not yet marked the lease as expired.
 func (l *Lease) Running() bool { return l.state == Leased && l.flags&flagLapsed == 0 }

@@ -11,14 +11,15 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/storage/block"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/census"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/limits"
 )
 
-// From feature level 7, a group whose push subscriptions have park also parks the messages that expire
-// undelivered. This file decides which messages those are, and parking_schedule.go finds them in time.
+// A group that keeps dead letters also parks the messages that expire undelivered: from feature level 7 if it has push
+// subscriptions, and from level 10 in any case. This file decides which messages those are, and parking_schedule.go finds them in time.
 
-// parking is the replicated state of a group that has, or had, a subscription with park.
+// parking is the replicated state of such a group.
 type parking struct {
 	// since is when the group got this state. What expired earlier may have been reclaimed.
 	since int64
@@ -51,14 +52,13 @@ func (p *retryPolicies) subscriptions() map[uint64]retryPolicy {
 
 // updateParking follows a change of the group's policies.
 func (gs *Set) updateParking(g *Group, old *retryPolicies) {
-	g.assertFolded()
 	if gs.Store.Level < feature.Level7 {
 		return
 	}
 	now := gs.Store.Stamp.Cluster
 	p := cmp.Or(g.parking, &parking{since: now})
 	before, after := old.subscriptions(), g.policies.subscriptions()
-	for _, dep := range order.SortedWhere(before, func(policy retryPolicy) bool { return policy.park }) {
+	for _, dep := range order.SortedWhere(before, func(policy retryPolicy) bool { return g.parksUnder(policy) && policy.insists() }) {
 		p.former = append(p.former, formerSubscription{dep, now, before[dep].parkedRetention})
 	}
 	p.former = slices.DeleteFunc(p.former, func(f formerSubscription) bool {
@@ -66,11 +66,13 @@ func (gs *Set) updateParking(g *Group, old *retryPolicies) {
 		return exists
 	})
 	p.former = p.former[max(len(p.former)-formerMax, 0):]
-	if len(p.former) == 0 && (len(after) == 0 || !g.Settings.Park) {
+	// The messages of a topic without a real group are counted as lost.
+	parks := g.Parks() && (len(after) > 0 || gs.Store.Level >= feature.Level10 && g.Name != census.UnroutedGroup)
+	if len(p.former) == 0 && !parks {
 		p = nil
 	}
-	g.parking, g.dirty = p, true
-	gs.listParking(g, p != nil)
+	g.dirty = true
+	gs.setParking(g, p)
 	gs.rereadExpiries(g)
 }
 
@@ -84,23 +86,31 @@ func (p *parking) formerOf(dep uint64) (formerSubscription, bool) {
 	return formerSubscription{}, false
 }
 
-// expiryPolicy reports whether a group with parking state parks a message that expires undelivered, and
-// the parkedRetention that applies.
-func (g *Group) expiryPolicy(dep uint64, publishedAt int64) (retention time.Duration, parks bool) {
-	if p, pinned := g.policies.byDeployment[dep]; pinned {
-		return p.parkedRetention, p.park
+// expiryPolicy returns the policy of a group with parking state for a message that expires undelivered, and whether it parks that.
+func (g *Group) expiryPolicy(dep uint64, publishedAt int64, retention block.Retention) (p retryPolicy, parks bool) {
+	p, pushed := g.policies.byDeployment[dep]
+	if !pushed {
+		p, pushed = g.policies.others, g.policies.unpinned
 	}
-	if p := g.policies.others; g.policies.unpinned {
-		return p.parkedRetention, p.park
+	if !pushed {
+		routed := g.Retired(dep) || g.HasPinned() && !g.policies.retiring // the deployment or the application has this route
+		switch f, former := g.parking.formerOf(dep); {
+		case !g.Owes(dep):
+			return p, false
+		case former && (routed || publishedAt <= f.deletedAt):
+			p.park, p.parkedRetention = settings.On, f.retention
+		case routed:
+			p = policyOf(&g.Settings)
+		case *g.level < feature.Level10:
+			return p, false
+		}
 	}
-	if !g.Owes(dep) {
-		return 0, false
-	}
-	routed := g.Retired(dep) || g.HasPinned() && !g.policies.retiring // the deployment or the application has this route
-	if f, ok := g.parking.formerOf(dep); ok && (routed || publishedAt <= f.deletedAt) {
-		return f.retention, true
-	}
-	return g.Settings.ParkedRetention, routed && g.Settings.Park
+	return p, g.parksUnder(p) && (p.insists() || !retention.Named())
+}
+
+// expiryPolicyAt is expiryPolicy for message i of b.
+func (g *Group) expiryPolicyAt(b *block.Block, i uint32) (p retryPolicy, parks bool) {
+	return g.expiryPolicy(b.Dep(i), b.PublishedAt(i), b.RetentionAt(i))
 }
 
 // ParksExpired reports whether some group parks delayed messages that have expired before they could be
@@ -113,26 +123,27 @@ func (g *Group) parksExpired(r *block.RefRun) bool {
 	if g.parking == nil || r.Expiry() <= g.parking.since || g.SetsAsideDelayed(r) {
 		return false
 	}
-	_, parks := g.expiryPolicy(r.Dep, r.Cluster)
+	_, parks := g.expiryPolicy(r.Dep, r.Cluster, r.Retention)
 	return parks
 }
 
 // parkUndelivered makes an undelivered message a dead letter as of the given time, unless that exceeds
-// limit, which is the group's limit in bytes.
+// limit, which is the group's limit in bytes, or its topic has promised to delete it.
 func (gs *Set) parkUndelivered(g *Group, b *block.Block, i uint32, at int64, limit uint64) {
 	g.assertFolded()
 	off, size := b.Base+uint64(i), b.SizeOf(i)+limits.ParkedOverheadBytes
-	if g.parkedBytes+size > limit {
+	policy, _ := g.expiryPolicyAt(b, i)
+	deleteBy := g.promise(b, i)
+	if g.parkedBytes+size > limit || deleteBy != 0 && deleteBy <= max(b.Expiry(i), at) && !policy.insists() {
 		return
 	}
-	retention, _ := g.expiryPolicy(b.Dep(i), b.PublishedAt(i))
 	g.RaiseVersion()
 	g.received(off)
 	g.epoch++
-	l := g.insert(off, b.Dep(i), b.StreamOf(i))
+	l := g.insert(b, i)
 	l.state, l.flags, l.reason, l.epoch = DeadLetter, g.notices.flags(), proto.ParkExpired, g.epoch
 	l.deliveredAt, l.deadline = gs.Store.Stamp.Cluster, at
-	l.expiry = max(b.Expiry(i), at+cmp.Or(retention, expiredRetention).Milliseconds())
+	l.expiry = max(b.Expiry(i), policy.keptUntil(at, deleteBy))
 	if l.retained = l.expiry > b.Expiry(i); l.retained {
 		g.keep(off)
 	}

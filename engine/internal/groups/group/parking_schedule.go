@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/storage/block"
@@ -33,20 +34,73 @@ const (
 	earlySpan = 1000
 )
 
+type segmentRef struct {
+	group  *Group
+	number uint64
+}
+
 // parkingSchedule is derived from the groups' parking states.
 type parkingSchedule struct {
-	groups []*Group // sorted by Inc
+	groups  []*Group // sorted by Inc
+	reading []*Group // includes those with a backlog to scan, sorted by Inc
+	// near has the expiry of each segment up to horizon, and beyond is a lower bound on the others. An entry therefore
+	// visits only the groups that have work soon.
+	near            map[segmentRef]int64
+	horizon, beyond int64
 	// next is a lower bound on the time of the next work. It differs between nodes, and only saves work.
 	next int64
 }
 
-func (gs *Set) listParking(g *Group, listed bool) {
-	for _, list := range []*[]*Group{&gs.parking.groups, &Of(g.Topic).parking} {
-		switch i, found := slices.BinarySearchFunc(*list, g, byInc); {
-		case listed && !found:
-			*list, gs.parking.next = slices.Insert(*list, i, g), 0
-		case found && !listed:
-			*list = slices.Delete(*list, i, i+1)
+func newParkingSchedule() parkingSchedule {
+	return parkingSchedule{near: map[segmentRef]int64{}, beyond: order.Never, next: order.Never}
+}
+
+// setParking gives a group its parking state, or with nil takes it away.
+func (gs *Set) setParking(g *Group, p *parking) {
+	s := &gs.parking
+	if g.parking != nil && p == nil {
+		s.forget(g, g.parking.segments)
+	}
+	g.parking = p
+	setListed(&s.groups, g, p != nil)
+	setListed(&Of(g.Topic).parking, g, p != nil)
+	setListed(&s.reading, g, p != nil && p.unread < p.unreadEnd)
+	if p != nil && (len(p.segments) > 0 || p.unread < p.unreadEnd) {
+		s.next = 0
+		for _, seg := range p.segments {
+			s.index(g, seg)
+		}
+	}
+}
+
+func (s *parkingSchedule) index(g *Group, seg segment) {
+	if seg.expiry > s.horizon {
+		s.beyond = min(s.beyond, seg.expiry)
+	} else {
+		s.near[segmentRef{g, seg.number}] = seg.expiry
+	}
+}
+
+func (s *parkingSchedule) forget(g *Group, segments []segment) {
+	for _, seg := range segments {
+		if seg.expiry <= s.horizon {
+			delete(s.near, segmentRef{g, seg.number})
+		}
+	}
+}
+
+// reach moves the horizon to a time, and somewhat further.
+func (s *parkingSchedule) reach(upTo int64) {
+	if upTo <= s.horizon {
+		return
+	}
+	if s.horizon = upTo + leadMax; s.beyond > s.horizon {
+		return
+	}
+	s.near, s.beyond = map[segmentRef]int64{}, order.Never
+	for _, g := range s.groups {
+		for _, seg := range g.parking.segments {
+			s.index(g, seg)
 		}
 	}
 }
@@ -56,16 +110,14 @@ func (gs *Set) ParksUndelivered() bool { return len(gs.parking.groups) > 0 }
 
 // NextParking returns when ParkAhead or ParkExpiring may next have work, or order.Never.
 func (gs *Set) NextParking() int64 {
-	if !gs.ParksUndelivered() {
-		return order.Never
-	}
-	return gs.parking.next
+	return min(gs.parking.next, gs.nextUnclaimed())
 }
 
 // rereadExpiries schedules a scan of the group's backlog, after a change that may have added messages to park.
 func (gs *Set) rereadExpiries(g *Group) {
 	if p := g.parking; p != nil && g.NearestCursor() < g.Topic.Next() {
 		p.unread, p.unreadEnd, gs.parking.next = g.NearestCursor(), g.Topic.Next(), 0
+		setListed(&gs.parking.reading, g, true)
 	}
 }
 
@@ -78,7 +130,7 @@ func (p *parking) search(number uint64) (int, bool) {
 
 // noteExpiry records that a segment has a message to park at a time.
 func (gs *Set) noteExpiry(g *Group, number uint64, expiry int64) {
-	p := g.parking
+	p, passed := g.parking, 0
 	switch i, found := p.search(number); {
 	case expiry == order.Never, found && p.segments[i].expiry <= expiry:
 		return
@@ -86,9 +138,11 @@ func (gs *Set) noteExpiry(g *Group, number uint64, expiry int64) {
 		p.segments[i].expiry = expiry
 	default:
 		p.segments = slices.Insert(p.segments, i, segment{number, expiry})
-		passed, _ := p.search(g.NearestCursor() >> segmentShift)
-		p.segments = p.segments[passed:]
+		passed, _ = p.search(g.NearestCursor() >> segmentShift)
 	}
+	gs.parking.index(g, segment{number, expiry})
+	gs.parking.forget(g, p.segments[:passed])
+	p.segments = p.segments[passed:]
 	g.dirty, gs.parking.next = true, min(gs.parking.next, expiry-leadMax)
 }
 
@@ -97,15 +151,18 @@ func (gs *Set) noteExpiries(t *topic.Topic, from uint64) {
 	if len(Of(t).parking) == 0 || gs.Store.Fork != nil {
 		return
 	}
-	for from < t.Next() {
+	for first := from; from < t.Next(); {
 		b, i, err := gs.Topics.BlockAt(t, nil, from)
 		for store.MustRead(err); i < b.Count; i, from = i+1, from+1 {
 			if b.Refs != nil && b.Expiry(i) <= gs.Store.Stamp.Cluster {
 				gs.parkOverdue(t, b, i)
 				continue
 			}
+			if b.Expiry(i) == order.Never || from > first && from%(1<<segmentShift) > 0 && b.ExpiresLikePrevious(i) {
+				continue
+			}
 			for _, g := range Of(t).parking {
-				if _, parks := g.expiryPolicy(b.Dep(i), b.PublishedAt(i)); parks {
+				if _, parks := g.expiryPolicyAt(b, i); parks {
 					gs.noteExpiry(g, from>>segmentShift, b.Expiry(i))
 				}
 			}
@@ -134,12 +191,12 @@ func (gs *Set) parkSegment(g *Group, number uint64, upTo, now int64) {
 	a.CatchUp()
 	before, next, end := g.deadLetters, int64(order.Never), (number+1)<<segmentShift
 	var b *block.Block
-	for off := max(number<<segmentShift, g.NearestCursor()); off < end; off++ {
+	for off := max(number<<segmentShift, g.NearestCursor()); off < end && (next == order.Never || g.Topic.ExpiresOutOfOrder()); off++ {
 		if b, off = a.firstLive(b, off); b == nil || off >= end {
 			break
 		}
 		i := uint32(off - b.Base)
-		switch _, parks := g.expiryPolicy(b.Dep(i), b.PublishedAt(i)); {
+		switch _, parks := g.expiryPolicyAt(b, i); {
 		case !parks || b.Expiry(i) >= next || !g.Undelivered(b, i, a.Now) || !g.Reaches(b, i):
 		case b.Expiry(i) > upTo:
 			next = b.Expiry(i)
@@ -148,6 +205,7 @@ func (gs *Set) parkSegment(g *Group, number uint64, upTo, now int64) {
 		}
 	}
 	if i, found := g.parking.search(number); found {
+		gs.parking.forget(g, g.parking.segments[i:i+1])
 		g.parking.segments = slices.Delete(g.parking.segments, i, i+1)
 	}
 	g.dirty = true
@@ -193,21 +251,26 @@ type dueSegment struct {
 	group *Group
 }
 
-// dueSegments returns the segments of all groups with an expiry up to a time, earliest first, and the next
-// later expiry.
+func sortDue(due []dueSegment) []dueSegment {
+	slices.SortFunc(due, func(a, b dueSegment) int {
+		return cmp.Or(cmp.Compare(a.expiry, b.expiry), byInc(a.group, b.group), cmp.Compare(a.number, b.number))
+	})
+	return due
+}
+
+// dueSegments returns the segments of all groups with an expiry up to a time, earliest first, and a lower bound
+// on the later expiries.
 func (gs *Set) dueSegments(upTo int64) (due []dueSegment, later int64) {
-	later = order.Never
-	for _, g := range gs.parking.groups {
-		for _, s := range g.parking.segments {
-			if s.expiry <= upTo {
-				due = append(due, dueSegment{s, g})
-			} else {
-				later = min(later, s.expiry)
-			}
+	gs.parking.reach(upTo)
+	later = gs.parking.beyond
+	for ref, expiry := range gs.parking.near {
+		if expiry <= upTo {
+			due = append(due, dueSegment{segment{ref.number, expiry}, ref.group})
+		} else {
+			later = min(later, expiry)
 		}
 	}
-	slices.SortStableFunc(due, func(a, b dueSegment) int { return cmp.Compare(a.expiry, b.expiry) })
-	return due, later
+	return sortDue(due), later
 }
 
 // earlyStart returns when parking must begin so that no log entry gets more than its share of the sorted
@@ -222,7 +285,7 @@ func earlyStart(due []dueSegment) int64 {
 
 // ParkExpiring parks the undelivered messages that expire up to a time. Call it before the cluster time moves there.
 func (gs *Set) ParkExpiring(upTo int64) {
-	if upTo < gs.NextParking() {
+	if gs.countUnclaimed(upTo); upTo < gs.parking.next {
 		return
 	}
 	due, _ := gs.dueSegments(upTo)
@@ -235,7 +298,7 @@ func (gs *Set) ParkExpiring(upTo int64) {
 // backlogs for their expiries, and parks early if many are close.
 func (gs *Set) ParkAhead() {
 	now := gs.Store.Stamp.Cluster
-	if now < gs.NextParking() {
+	if now < gs.parking.next {
 		return
 	}
 	unread := gs.readExpiries()
@@ -259,15 +322,22 @@ func (gs *Set) ParkAhead() {
 
 // readExpiries continues the scans of rereadExpiries, and reports whether work remains.
 func (gs *Set) readExpiries() bool {
-	left := segmentsPerEntry
-	for _, g := range gs.parking.groups {
+	for left := segmentsPerEntry; len(gs.parking.reading) > 0; gs.parking.reading = gs.parking.reading[1:] {
+		g := gs.parking.reading[0]
 		for p, a := g.parking, gs.Audit(g); p.unread < p.unreadEnd; left-- {
 			if left == 0 {
 				return true
 			}
-			_, off := a.firstLive(nil, p.unread)
-			gs.parkSegment(g, off>>segmentShift, a.Now, a.Now)
-			p.unread = (off>>segmentShift + 1) << segmentShift
+			b, off := a.firstLive(nil, p.unread)
+			p.unread, g.dirty = (off>>segmentShift+1)<<segmentShift, true
+			switch {
+			case b == nil || g.Topic.ExpiresOutOfOrder() || gs.Store.Level < feature.Level10:
+				gs.parkSegment(g, off>>segmentShift, a.Now, a.Now)
+			case b.Expiry(uint32(off-b.Base)) == order.Never:
+				p.unread = p.unreadEnd
+			default:
+				gs.noteExpiry(g, off>>segmentShift, b.Expiry(uint32(off-b.Base)))
+			}
 		}
 	}
 	return false
@@ -276,11 +346,16 @@ func (gs *Set) readExpiries() bool {
 // JumpLimit returns the time up to which the virtual clock can move in one step without giving ParkExpiring
 // more than one entry's share of work, or outrunning the checkpoints that copy the dead letters.
 func (gs *Set) JumpLimit() int64 {
-	if slices.ContainsFunc(gs.parking.groups, func(g *Group) bool { return g.parking.unread < g.parking.unreadEnd }) {
-		return 0
+	var all []dueSegment
+	for _, g := range gs.parking.groups {
+		if g.parking.unread < g.parking.unreadEnd {
+			return 0
+		}
+		for _, s := range g.parking.segments {
+			all = append(all, dueSegment{s, g})
+		}
 	}
-	due, _ := gs.dueSegments(order.Never)
-	start := earlyStart(due)
+	start := earlyStart(sortDue(all))
 	if start != order.Never && gs.Store.CopiesDue() {
 		return 0
 	}

@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/storage/block"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/codec"
 )
@@ -244,14 +245,14 @@ func (g *Group) leaseTo(off uint64, l *Lease, c *Consumer, granted, deadline int
 }
 
 // put inserts an entry into the unacknowledged set. It must not be there already.
-func (g *Group) put(off, dep uint64, stream proto.StreamID, expiry int64) *Lease {
-	if !g.Passed(off, dep) {
+func (g *Group) put(b *block.Block, i uint32) *Lease {
+	off, expiry := b.Base+uint64(i), b.Expiry(i)
+	if !g.Passed(off, b.Dep(i)) {
 		// Record the first delivery, so that the message is not later counted as lost. Only XCLAIM or XNACK with FORCE gets here with a
 		// message ahead of the cursors; XREADGROUP records its own deliveries.
 		g.received(off)
 	}
-	l := g.insert(off, dep, stream)
-	l.expiry = expiry
+	l := g.insert(b, i)
 	if expiry != order.Never {
 		if g.overgrown(len(g.Expiring)) {
 			g.rebuild() // drop the stale timers; the new Lease has no state yet, so rebuild adds no timer for it

@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/storage/block"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 )
@@ -15,8 +16,38 @@ import (
 // A retryPolicy says how often a message is delivered, and what happens to it after that.
 type retryPolicy struct {
 	maxDeliveries   uint32
-	park            bool
+	park            settings.Choice
 	parkedRetention time.Duration
+}
+
+// parksUnder reports whether a policy keeps dead letters.
+func (g *Group) parksUnder(p retryPolicy) bool { return settings.Parks(*g.level, p.park) }
+
+// insists reports whether a policy keeps dead letters beyond a promise to delete their messages.
+func (p retryPolicy) insists() bool {
+	return p.park == settings.On || p.park == settings.Unset && p.parkedRetention > 0
+}
+
+// promise returns the time by which message i of b was promised to be deleted, or 0. The promise is the retention that its
+// sender named, or else the topic's maximum.
+func (g *Group) promise(b *block.Block, i uint32) int64 {
+	switch most := g.Topic.Settings.RetentionMax; {
+	case b.RetentionAt(i).Named():
+		return b.Expiry(i)
+	case most == 0 || *g.level < feature.Level10 || b.Expiry(i) == order.Never:
+		return 0
+	default:
+		return max(b.Expiry(i), b.PublishedAt(i)+most.Milliseconds())
+	}
+}
+
+// keptUntil returns when a dead letter of a given time expires, if its message expires no later.
+func (p retryPolicy) keptUntil(parkedAt, deleteBy int64) int64 {
+	until := parkedAt + cmp.Or(p.parkedRetention, deadLetterRetention).Milliseconds()
+	if deleteBy != 0 && !p.insists() {
+		return min(until, deleteBy)
+	}
+	return until
 }
 
 func policyOf(s *proto.GroupSettings) retryPolicy {
@@ -122,17 +153,18 @@ func (g *Group) policy(l *Lease) retryPolicy {
 		if !ok || l.deliveredAt > f.deletedAt {
 			return p
 		}
-		p.park, p.parkedRetention = true, f.retention
+		p.park, p.parkedRetention = settings.On, f.retention
 	}
-	// The messages that probes use up during an outage must last as long as the untried ones.
-	p.parkedRetention = cmp.Or(p.parkedRetention, expiredRetention)
+	if *g.level < feature.Level10 { // the messages that probes use up during an outage must last as long as the untried ones
+		p.parkedRetention = cmp.Or(p.parkedRetention, deadLetterRetention)
+	}
 	return p
 }
 
 // parks reports whether a message is kept as a dead letter when it is given up. One that nobody has
 // received since its redrive always is: the subscription whose policy parked it may be gone.
 func (g *Group) parks(l *Lease) bool {
-	return g.policy(l).park || l.reason == wasRedriven && l.count == l.exempt
+	return g.parksUnder(g.policy(l)) || l.reason == wasRedriven && l.count == l.exempt
 }
 
 // pinned reports whether a deployment has a subscription of its own.
@@ -177,12 +209,17 @@ func (g *Group) Selects(deployment string) func(dep uint64) bool {
 }
 
 // parksOnExpiry reports whether some of the group's failed messages may become dead letters when
-// they expire. Settings.Park is set if any policy parks.
+// they expire.
 func (g *Group) parksOnExpiry() bool {
-	return g.Settings.Park && *g.level >= feature.Level5 || g.hasRedriven || g.parking != nil
+	return g.Settings.Park == settings.On && *g.level >= feature.Level5 || g.hasRedriven || g.parking != nil
 }
 
 // MayKeep reports whether Fold may create dead letters that outlive their messages.
 func (g *Group) MayKeep() bool {
-	return g.parksOnExpiry() || g.Settings.Park && g.Settings.ParkedRetention > 0
+	return g.tracked > 0 && (g.parksOnExpiry() || g.Parks() && g.Settings.ParkedRetention > 0)
+}
+
+// Parks reports whether one of the group's policies keeps dead letters. Settings combines those of its subscriptions.
+func (g *Group) Parks() bool {
+	return g.parksUnder(policyOf(&g.Settings)) || *g.level >= feature.Level10 && g.parksUnder(g.policies.others)
 }

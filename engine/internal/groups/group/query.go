@@ -54,7 +54,7 @@ func (g *Group) DueRetries(dep uint64, limit int, now int64) []order.Timer {
 func (g *Group) Tally(info *proto.GroupInfo, deployment string, now int64) uint64 {
 	t, oldest := g.Topic, uint64(order.Never)
 	counts := g.Selects(deployment)
-	parkedExpiry := int64(order.Never)
+	parkedExpiry, unsent := int64(order.Never), 0
 	add := func(kind EntryKind, n int, count uint32, expiry int64) {
 		switch kind {
 		case KindDeadLetter:
@@ -78,6 +78,7 @@ func (g *Group) Tally(info *proto.GroupInfo, deployment string, now int64) uint6
 		for _, k := range c.Summary.classes {
 			if counts(k.dep) {
 				add(k.kind, int(k.n), k.countMax, k.expiry)
+				unsent += int(k.unsent)
 			}
 		}
 		return true
@@ -89,12 +90,18 @@ func (g *Group) Tally(info *proto.GroupInfo, deployment string, now int64) uint6
 		if v.deadline <= now {
 			v.flags |= flagLapsed
 		}
+		if v.unsent() {
+			unsent++
+		}
 		if add(v.Kind(), 1, v.count, v.expiry); !v.Idle() && !t.Removed(off) {
 			oldest = min(oldest, off)
 		}
 	})
 	if parkedExpiry != order.Never && *g.level >= feature.Level8 { // an older node would reject the answer
 		info.ParkedExpiresAt = g.pager.gs.Store.WallAt(parkedExpiry)
+	}
+	if *g.level >= feature.Level10 {
+		info.ParkedUndelivered += unsent
 	}
 	return oldest
 }

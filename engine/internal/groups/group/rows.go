@@ -184,6 +184,11 @@ func (gs *Set) Load() error {
 	for _, g := range gs.All {
 		g.rebuild()
 	}
+	for _, t := range gs.Topics.ByInc { // the timers differ, so map order does not matter
+		if at := t.UnclaimedAt(); at != 0 {
+			gs.unclaimed.Push(order.Timer{At: at, Off: t.Inc})
+		}
+	}
 	return nil
 }
 

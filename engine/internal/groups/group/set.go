@@ -29,6 +29,7 @@ type Set struct {
 	cleaning      []*Group // the groups with a cleanup, sorted by Inc
 	announcing    []*Group // the groups with a deadLetterTopic, sorted by Inc
 	parking       parkingSchedule
+	unclaimed     order.Timers // the topics by UnclaimedAt, with their numbers as offsets
 	large         largeGroups
 	keyCache      any
 	slots         slotPool
@@ -40,6 +41,7 @@ type Set struct {
 
 	// These limits are constants, except in tests.
 	UnackedMax, ValkeyMax, ConsumersMax int
+	SharedUndeliveredMax                uint64
 
 	// The following fields are reused by each log entry.
 
@@ -49,9 +51,10 @@ type Set struct {
 
 // NewSet returns an empty set with the default limits.
 func NewSet(ts *topic.Set, keepsAcknowledged func(topic string) bool) *Set {
-	return &Set{Store: ts.Store, Topics: ts, keepsAcknowledged: keepsAcknowledged,
+	return &Set{Store: ts.Store, Topics: ts, keepsAcknowledged: keepsAcknowledged, parking: newParkingSchedule(),
 		Limit:      shardLimit{Allowance: limits.UnsettledAlways, Limit: limits.UnsettledPerShardMax},
-		UnackedMax: limits.UnsettledPerGroupMax, ValkeyMax: limits.UnsettledPerValkeyGroupMax, ConsumersMax: limits.ConsumersPerGroupMax}
+		UnackedMax: limits.UnsettledPerGroupMax, ValkeyMax: limits.UnsettledPerValkeyGroupMax, ConsumersMax: limits.ConsumersPerGroupMax,
+		SharedUndeliveredMax: limits.ParkedUndeliveredSharedBytes}
 }
 
 // Reset forgets all groups.
@@ -63,7 +66,7 @@ func (gs *Set) Reset() {
 	gs.Limit.Held, gs.Limit.leases, gs.Limit.Full = 0, 0, false
 	gs.slots, gs.Pager = slotPool{}, pager{gs: gs}
 	gs.Past = pastLeases{stamp: &gs.Store.Stamp, Last: make([]PastLease, pastLeasesMax)}
-	gs.due, gs.foldAt, gs.keyRated, gs.parking = nil, 0, nil, parkingSchedule{}
+	gs.due, gs.foldAt, gs.keyRated, gs.parking, gs.unclaimed = nil, 0, nil, newParkingSchedule(), nil
 }
 
 // Begin starts a log entry: it clears the lists of acknowledged messages and of groups whose long polls must be rechecked.
@@ -122,7 +125,7 @@ func (gs *Set) add(t *topic.Topic, g *Group) {
 	gs.listCleaning(g)
 	gs.listKeyRated(g, g.keyRates.Limit().Enabled())
 	setListed(&gs.announcing, g, g.notices.enabled)
-	gs.listParking(g, g.parking != nil)
+	gs.setParking(g, g.parking)
 	if n := len(gs.freeGroups); n > 0 {
 		g.number = gs.freeGroups[n-1]
 		gs.freeGroups = gs.freeGroups[:n-1]
@@ -131,6 +134,15 @@ func (gs *Set) add(t *topic.Topic, g *Group) {
 	}
 	g.number = uint64(len(gs.All))
 	gs.All = append(gs.All, g)
+}
+
+// addNew is add for a group that a command creates.
+func (gs *Set) addNew(t *topic.Topic, g *Group) {
+	gs.add(t, g)
+	if gs.Store.Level >= feature.Level10 {
+		t.SetUnclaimedAt(0)
+		gs.updateParking(g, &g.policies)
+	}
 }
 
 // setListed adds g to a list that is sorted by Inc, or removes it.
@@ -161,7 +173,7 @@ func (gs *Set) Ensure(t *topic.Topic, name []byte, latest bool) (*Group, errs.Co
 		g.lastID, g.next = t.LastID(), t.Next()
 	}
 	g.dirty = true
-	gs.add(t, g)
+	gs.addNew(t, g)
 	gs.Audit(g).resetLedger()
 	g.recordStart()
 	if gs.Store.Level >= feature.Level2 {
@@ -177,7 +189,7 @@ func (gs *Set) CreateForStream(t *topic.Topic, c *proto.StreamGroup) error {
 	gs.Store.Incarnations++
 	g := New(t, c.Group, gs.Store.Incarnations)
 	g.valkey, g.dirty = true, true
-	gs.add(t, g)
+	gs.addNew(t, g)
 	gs.Topics.MarkStreamed(t)
 	gs.Store.DirtyBytes.Add(int64(len(c.Group)) + 64)
 	defer g.recordStart()
@@ -225,7 +237,7 @@ func (gs *Set) Drop(g *Group) {
 	g.keyRates.SetLimit(rate.Limit{})
 	gs.listKeyRated(g, false)
 	setListed(&gs.announcing, g, false)
-	gs.listParking(g, false)
+	gs.setParking(g, nil)
 	gs.large.list(g, listing{})
 	gs.Pager.forget(g)
 	gs.Topics.MarkMetadataChanged(g.Topic)

@@ -23,7 +23,7 @@ func (gs *Set) ReadNew(g *Group, k *Consumer, b *block.Block, i uint32, l *Lease
 		return
 	}
 	if l == nil {
-		l = g.put(off, b.Dep(i), b.StreamOf(i), b.Expiry(i))
+		l = g.put(b, i)
 	}
 	gs.deliverTo(g, k, b, i, l, 1)
 }
@@ -69,7 +69,7 @@ func (gs *Set) Claim(g *Group, k *Consumer, off uint64, l *Lease, deliveredAt in
 func (gs *Set) ForcePending(g *Group, k *Consumer, b *block.Block, i, count uint32) *Lease {
 	g.assertClean()
 	off := b.Base + uint64(i)
-	l := g.put(off, b.Dep(i), b.StreamOf(i), b.Expiry(i))
+	l := g.put(b, i)
 	g.leaseTo(off, l, k, gs.Store.CommandTime().Cluster, order.Never, count)
 	return l
 }

@@ -66,6 +66,7 @@ type entryClass struct {
 	consumer uint32
 	countMax uint32 // the highest delivery count, ignoring the maximum that XNACK FATAL sets
 	n        uint16
+	unsent   uint16 // those among them with Lease.unsent
 	low      uint16 // chunk-relative offset of the first message counted
 	dueLow   uint16
 	kind     EntryKind
@@ -92,7 +93,9 @@ func (c *Chunk) summarize(shift uint8, now int64, hash uint64) *summary {
 		s.firstExpiry, s.lastExpiry = min(s.firstExpiry, l.expiry), max(s.lastExpiry, l.expiry)
 		s.coalesced = s.coalesced || l.coalesced
 		k := s.classOf(l)
-		k.n++
+		if k.n++; l.unsent() {
+			k.unsent++
+		}
 		k.expiry = min(k.expiry, l.expiry)
 		if l.count != math.MaxUint32 {
 			k.countMax = max(k.countMax, l.count)

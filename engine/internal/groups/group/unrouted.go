@@ -1,8 +1,12 @@
 package group
 
 import (
+	"cmp"
+
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/messages/topic"
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/engine/proto/census"
 	"tercet.dev/tercet/internal/errs"
 )
@@ -35,4 +39,71 @@ func (gs *Set) CreateUnrouted(name string) errs.Code {
 	}
 	_, code := gs.Ensure(t, []byte(census.UnroutedGroup), false)
 	return code
+}
+
+// From feature level 10, a topic without a group gets census.UnroutedGroup just before the first of its messages expires, so
+// that their loss is counted. A Valkey stream needs no group.
+
+func (gs *Set) awaitsGroup(t *topic.Topic) bool {
+	return len(Of(t).ByInc) == 0 && gs.Store.Level >= feature.Level10 && !t.Usage().Streamed && !gs.Store.Hidden(t.Name)
+}
+
+// noteUnclaimed follows the append of messages from an offset on.
+func (gs *Set) noteUnclaimed(t *topic.Topic, from uint64) {
+	if !gs.awaitsGroup(t) || gs.Store.Fork != nil {
+		return
+	}
+	for from < t.Next() {
+		b, i, err := gs.Topics.BlockAt(t, nil, from)
+		for store.MustRead(err); i < b.Count; i, from = i+1, from+1 {
+			gs.expectGroupBy(t, b.Expiry(i))
+		}
+	}
+}
+
+func (gs *Set) expectGroupBy(t *topic.Topic, expiry int64) {
+	if expiry >= cmp.Or(t.UnclaimedAt(), order.Never) {
+		return
+	}
+	t.SetUnclaimedAt(expiry)
+	gs.unclaimed.Push(order.Timer{At: expiry, Off: t.Inc})
+	if len(gs.unclaimed) > 2*len(gs.Topics.ByInc)+64 {
+		timers := gs.unclaimed
+		gs.unclaimed = nil
+		for _, timer := range timers {
+			if gs.unclaimedAt(timer) != nil {
+				gs.unclaimed.Push(timer)
+			}
+		}
+	}
+}
+
+// unclaimedAt returns the topic of a timer, or nil if that is stale.
+func (gs *Set) unclaimedAt(timer order.Timer) *topic.Topic {
+	if t := gs.Topics.ByInc[timer.Off]; t != nil && t.UnclaimedAt() == timer.At {
+		return t
+	}
+	return nil
+}
+
+func (gs *Set) nextUnclaimed() int64 {
+	if len(gs.unclaimed) == 0 {
+		return order.Never
+	}
+	return gs.unclaimed[0].At
+}
+
+// countUnclaimed creates the groups that count what expires up to a time. Call it before the cluster time moves there.
+func (gs *Set) countUnclaimed(upTo int64) {
+	for gs.unclaimed.Due(upTo) {
+		t := gs.unclaimedAt(gs.unclaimed[0])
+		if gs.unclaimed.Pop(); t == nil {
+			continue
+		}
+		t.SetUnclaimedAt(0)
+		b, _, err := gs.Topics.FirstLive(t, nil, 0, gs.Store.Stamp.Cluster, false)
+		if store.MustRead(err); b != nil && gs.awaitsGroup(t) {
+			gs.Ensure(t, []byte(census.UnroutedGroup), false)
+		}
+	}
 }

@@ -4,7 +4,10 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/storage/block"
+	"tercet.dev/tercet/engine/internal/storage/store"
 )
 
 // Upgrade migrates the groups from an earlier feature level to the current one.
@@ -22,6 +25,47 @@ func (gs *Set) Upgrade(from uint32) {
 			g.Override.Merged = true
 			gs.Audit(g).resetLedger()
 		}
+	}
+	if from < feature.Level10 && gs.Store.Level >= feature.Level10 {
+		for _, inc := range order.SortedKeys(gs.Topics.ByInc) {
+			gs.keepByDefault(gs.Topics.ByInc[inc])
+		}
+	}
+}
+
+// keepByDefault begins the rules of feature level 10 in a topic.
+func (gs *Set) keepByDefault(t *topic.Topic) {
+	for _, inc := range order.SortedKeys(Of(t).ByInc) {
+		g := Of(t).ByInc[inc]
+		if t.Settings.RetentionMax > 0 {
+			gs.recordPromises(g)
+		}
+		gs.set(g, &g.Settings)
+	}
+	if gs.awaitsGroup(t) {
+		b, i, err := gs.Topics.FirstLive(t, nil, 0, gs.Store.Stamp.Cluster, false)
+		if store.MustRead(err); b != nil {
+			gs.expectGroupBy(t, b.Expiry(i))
+		}
+	}
+}
+
+// recordPromises sets deleteBy in the entries of an earlier feature level.
+func (gs *Set) recordPromises(g *Group) {
+	var b *block.Block
+	for c := range g.ChunksIn(0, order.Endless) {
+		g.EachIn(c, 0, order.Endless, func(off uint64, l *Lease) {
+			if l.expiry == order.Never {
+				return
+			}
+			if l.deleteBy = l.expiry; !l.retained && !g.Topic.Removed(off) { // otherwise its block may be gone
+				at, i, err := gs.Topics.BlockAt(g.Topic, b, off)
+				store.MustRead(err)
+				b, l.deleteBy = at, g.promise(at, i)
+			}
+			g.touch(off)
+		})
+		gs.Pager.TrimInApply()
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/engine/internal/storage/lsm"
 	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -100,7 +101,7 @@ func TestImpossibleChangesAreRefused(t *testing.T) {
 	f.after(time.Second)
 	later, cancel := proto.Delayed{Delay: 20 * time.Second}, proto.Delayed{Cancel: true}
 	f.Want("already due", f.change(0, cancel), errs.Conflict)
-	f.Want("beyond the retention", f.change(1, proto.Delayed{Delay: time.Hour}), errs.BadRequest)
+	f.Want("beyond the longest delay", f.change(1, proto.Delayed{Delay: 8 * 24 * time.Hour}), errs.BadRequest)
 	f.change(1, later)
 	f.change(2, later)
 	f.Want("over the limit", f.change(3, later), errs.Overloaded)
@@ -108,9 +109,11 @@ func TestImpossibleChangesAreRefused(t *testing.T) {
 	f.Want("cancel again", f.change(3, cancel), errs.MessageNotFound)
 }
 
-func TestMessageThatExpiresWhileDelayedIsLost(t *testing.T) {
+func TestMessageThatExpiresWhileDelayedIsLostWithoutPark(t *testing.T) {
 	f := newFixture(t, 1, 2)
 	g, _ := f.dq.Groups.Ensure(f.Topic, []byte("g"), false)
+	f.dq.Groups.Fold(g)
+	_, _ = f.dq.Groups.Configure(g, &proto.GroupSettings{Park: settings.Off}, nil, false)
 	f.Want("due", f.after(time.Minute), "[]")
 	lost, _ := f.dq.Groups.Audit(g).Lost()
 	f.Want("lost", proto.LossCounts(&lost)[proto.LostExpired], 2)

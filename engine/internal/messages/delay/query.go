@@ -26,7 +26,7 @@ func (dq *Set) delayedDelivery(t *topic.Topic, run *block.RefRun) proto.Delivery
 	d := proto.Delivery{ID: proto.MessageID{Shard: dq.Store.Config.Shard, Index: run.Index, Pos: run.Pos, Kind: proto.KindDelayed}, PublishedAt: run.Wall,
 		Receipt: proto.Receipt{Shard: dq.Store.Config.Shard, Topic: t.Inc}}
 	if run.Retention != 0 {
-		d.ExpiresAt = run.Wall + int64(run.Retention)*1000
+		d.ExpiresAt = block.ExpiryAfter(run.Wall, run.Retention)
 	}
 	return d
 }
@@ -163,13 +163,13 @@ func (dq *Set) CountDelayed(t *topic.Topic, matches func(*block.RefRun) bool, fr
 		looks--
 		for i, run := range runs {
 			looks -= int(run.Count)
-			if !matches(&runs[i]) || run.Expiry() <= now {
+			if !matches(&runs[i]) {
 				continue
 			}
-			waits := dq.Store.Matured.Before(store.DueKey{Due: run.Due, Topic: t.Inc, Index: index})
+			waits := run.Expiry() > now && dq.Store.Matured.Before(store.DueKey{Due: run.Due, Topic: t.Inc, Index: index})
 			for pos := run.Pos; pos < run.Pos+run.Count; pos++ {
 				c := dq.Changes.find(MessageRef{t.Inc, index, pos})
-				if !t.PurgedDelayed(index, pos) && (c == nil && waits || c != nil && c.due != order.Never) {
+				if !t.PurgedDelayed(index, pos) && (c == nil && waits || c != nil && c.due != order.Never && c.run.Expiry() > now) {
 					count++
 				}
 			}

@@ -254,6 +254,7 @@ func (dq *Set) FindDelayed(t *topic.Topic, id proto.MessageID) (run block.RefRun
 	run.Pos, run.Count = id.Pos, 1
 	key := MessageRef{t.Inc, id.Index, id.Pos}
 	if c := dq.Changes.find(key); c != nil {
+		run.Retention = c.run.Retention
 		return run, c.due, c.due != order.Never, nil
 	}
 	if dq.Settled.has(key) || dq.Leaving.has(key) {
@@ -304,8 +305,9 @@ func (dq *Set) Change(cmd *proto.Delayed, res *proto.Result) error {
 	key := MessageRef{t.Inc, cmd.ID.Index, cmd.ID.Pos}
 	to := now + cmd.Delay.Milliseconds()
 	c := dq.Changes.find(key)
+	retention, inTime := dq.retentionFor(t, &run, to)
 	switch {
-	case !cmd.Cancel && to > run.Expiry():
+	case !cmd.Cancel && !inTime:
 		res.Code = errs.BadRequest
 		return nil
 	case c == nil && (!cmd.Cancel || dq.Store.Level < feature.Level2) && !dq.mayChange(t.Inc):
@@ -321,6 +323,7 @@ func (dq *Set) Change(cmd *proto.Delayed, res *proto.Result) error {
 		return nil
 	}
 	c.dirty, c.due = true, to
+	dq.extend(t, &c.run, retention)
 	dq.pushMoved(movedItem{to, key})
 	dq.Store.DirtyBytes.Add(changeDirt)
 	return nil

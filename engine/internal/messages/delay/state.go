@@ -45,6 +45,8 @@ type Set struct {
 	totals      debounceTotals
 	newReplaced []replacement
 	newRuns     []block.RefRun
+	// extended belongs to that entry too.
+	extended []extension
 
 	// stagedRowCount is the number of delayed-payload rows at the last count, and stagedDeleted the number deleted since. purged is
 	// set after a range deletion. CheckpointMu guards all three.
@@ -57,6 +59,7 @@ func (dq *Set) Reset() {
 	dq.Changes, dq.removedChanges, dq.Moved, dq.Settled, dq.Leaving = delayChanges{}, nil, nil, nil, nil
 	dq.cachedEntry, dq.cachedRuns, dq.DelayNext = topic.DelayedEntry{}, nil, order.Never
 	dq.debounced, dq.totals, dq.newReplaced, dq.postponed = nil, debounceTotals{}, nil, nil
+	dq.extended = nil
 }
 
 // Load reads the cancellations and reschedules of the last checkpoint.
@@ -237,7 +240,7 @@ func ParseChange(k MessageRef, row []byte) (*Change, error) {
 	f := r.Flags(3)
 	c := &Change{stored: true, cancelled: f&1 != 0, due: int64(r.UpTo(order.Never))}
 	c.run = block.RefRun{Index: k.Index, Pos: k.Pos, Count: 1, Cluster: int64(r.UpTo(1 << 61)), Wall: int64(r.UpTo(1 << 61)), Due: int64(r.UpTo(1 << 61)),
-		Retention: uint32(r.UpTo(math.MaxUint32)), Bytes: uint32(r.UpTo(math.MaxUint32)), Dep: r.Uvarint()}
+		Retention: block.ParseRetention(&r.Reader), Bytes: uint32(r.UpTo(math.MaxUint32)), Dep: r.Uvarint()}
 	if f&2 != 0 {
 		c.run.Key = proto.HashedKey(r.Uint64())
 	}

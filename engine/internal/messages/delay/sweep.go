@@ -131,8 +131,18 @@ func (dq *Set) SweepExpired(batch lsm.Batch, upto int64) (err error) {
 	replaced := dq.Store.Cursor(dq.Store.Key(store.RowReplaced), dq.Store.KeyEnd(store.RowReplaced))
 	defer replaced.Close(&err)
 	anyReplaced := replaced.First()
+	extensions := dq.Extensions()
+	defer extensions.Close(&err)
+	anyExtended := extensions.First()
 	_, err = dq.Store.SweepExpiries(batch, store.RowStagedExpiry, upto, func(inc, index uint64) {
 		x := topic.DelayedEntry{Topic: inc, Index: index}
+		if anyExtended {
+			if until := dq.ExtendedUntil(&extensions, x); until > upto {
+				return
+			} else if until > 0 {
+				_ = batch.DeleteRange(dq.Store.Key(store.RowExtended, inc, index), dq.Store.Key(store.RowExtended, inc, index+1), nil)
+			}
+		}
 		dq.removeStaged(batch, x, true)
 		if anyReplaced {
 			dq.removeReplaced(batch, &replaced, x)

@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/engine/internal/messages/delay"
 	"tercet.dev/tercet/engine/internal/messages/idempotency"
 	"tercet.dev/tercet/engine/internal/messages/topic"
+	"tercet.dev/tercet/engine/internal/storage/block"
 	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
@@ -38,7 +39,7 @@ type Publisher struct {
 type recordInfo struct {
 	start, size uint32
 	body        uint32
-	Retention   uint32
+	Retention   block.Retention
 	key         proto.HashedKey
 }
 
@@ -81,7 +82,7 @@ func (pb *Publisher) AddRecord(rec *proto.Record, start, size uint32) (code errs
 		}
 		switch {
 		case rec.Delay > math.MaxUint32, len(rec.Key) > limits.IdempotencyKeyBytesMax, len(rec.Deployment) > limits.NameBytesMax,
-			rec.Flags&proto.RecordDefault != 0 && rec.Retention != 0, rec.Delay > rec.Retention && rec.Retention > 0:
+			rec.Flags&proto.RecordDefault != 0 && rec.Retention != 0 && pb.Store.Level < feature.Level10, rec.Delay > rec.Retention && rec.Retention > 0:
 			code = errs.BadRequest
 		}
 		pb.options = append(pb.options, publishOptions{delay: uint32(rec.Delay), byDefault: rec.Flags&proto.RecordDefault != 0, key: rec.Key, deployment: rec.Deployment})
@@ -92,7 +93,9 @@ func (pb *Publisher) AddRecord(rec *proto.Record, start, size uint32) (code errs
 			pb.options[len(pb.options)-1].series = rec.Series(pb.Store.Stamp.Cluster)
 		}
 	}
-	pb.Records = append(pb.Records, recordInfo{start: start, size: size, body: uint32(body), Retention: uint32(min(rec.Retention, math.MaxUint32))})
+	named := rec.Retention > 0 && rec.Flags&proto.RecordDefault == 0 && pb.Store.Level >= feature.Level10
+	retention := block.RetentionOf(time.Duration(rec.Retention)*time.Second, named)
+	pb.Records = append(pb.Records, recordInfo{start: start, size: size, body: uint32(body), Retention: retention})
 	if rec.Headers > 0 && pb.Store.Level >= proto.KeyLevel {
 		pb.Records[len(pb.Records)-1].key = rec.MessageKey()
 	}
@@ -199,31 +202,24 @@ func (pb *Publisher) PublishEach(t *topic.Topic, _ proto.StreamID, res *proto.Re
 // applyTopicLimits applies the topic's retention settings to the pending messages, and checks its size and depth limits.
 func (pb *Publisher) applyTopicLimits(t *topic.Topic) (errs.Code, error) {
 	s := &t.Settings
-	longest := uint32(min(int64(s.RetentionMax/time.Second), math.MaxUint32))
 	for i := range pb.Records {
 		h := &pb.Records[i]
 		if s.MessageBytesMax > 0 && int64(h.body) > s.MessageBytesMax {
 			return errs.MessageTooLarge, nil
 		}
-		named := h.Retention > 0
-		switch byDefault := len(pb.options) > 0 && pb.options[i].byDefault; {
-		case s.RetentionDefault > 0 && (byDefault || h.Retention == 0): // an XADD without a retention gets the topic's default too
-			h.Retention = uint32(min(int64(s.RetentionDefault/time.Second), math.MaxUint32))
-		case byDefault:
-			h.Retention = uint32(limits.RetentionDefault / time.Second)
+		var x publishOptions
+		if len(pb.options) > 0 {
+			x = pb.options[i]
 		}
-		if !named && len(pb.options) > 0 && pb.Store.Level >= feature.Level7 {
-			retention := settings.OutliveDelay(time.Duration(h.Retention)*time.Second, time.Duration(pb.options[i].delay)*time.Second)
-			h.Retention = uint32(min(retention/time.Second, math.MaxUint32))
+		var usual time.Duration // an XADD expires only if it or its topic says so
+		if x.byDefault {
+			usual = limits.RetentionDefault
 		}
-		if longest > 0 && (h.Retention == 0 || h.Retention > longest) {
-			h.Retention = longest
-		}
-		if len(pb.options) > 0 && h.Retention > 0 && pb.options[i].delay > h.Retention {
-			return errs.BadRequest, nil
-		}
-		// It would expire when it is due, after cancelling a message that could be delivered.
-		if len(pb.options) > 0 && pb.options[i].series.Debounced() && pb.options[i].delay == h.Retention {
+		delay := time.Duration(x.delay) * time.Second
+		retention := settings.Retention(pb.Store.Level, s, h.Retention.Duration(), usual, delay)
+		h.Retention = block.RetentionOf(retention, h.Retention.Named())
+		// A debounced message that expires when it is due would cancel one that can be delivered.
+		if kept := h.Retention.Seconds(); kept > 0 && x.delay > kept || x.series.Debounced() && x.delay == kept {
 			return errs.BadRequest, nil
 		}
 	}
@@ -333,7 +329,7 @@ func (pb *Publisher) classify(t *topic.Topic, res *proto.Result) (plain int, key
 				kind = proto.KindDuplicate
 				p.Originals = append(p.Originals, original)
 			} else {
-				window := idempotency.KeyWindow(pb.Records[i].Retention)
+				window := idempotency.KeyWindow(pb.Records[i].Retention.Seconds())
 				if len(x.origin) > 0 {
 					pb.Dedup.HoldKey(pb.Dedup.HashOrigin(t, x.deployment, x.key, x.origin), pb.Store.Pos+uint32(i), kind, now, window)
 					pb.Documents.ExtendOrigins(now + window)

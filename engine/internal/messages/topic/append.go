@@ -13,7 +13,7 @@ type Message struct {
 	Start, Size uint32 // the record's bytes in the entry
 	Whole       uint32 // size with the parts of a large message
 	Due         int64  // cluster time at which a delayed message is due
-	Retention   uint32 // seconds; 0 is forever
+	Retention   block.Retention
 	Dep         uint64
 	Key         proto.HashedKey
 	Series      proto.Series // of a delayed message with a debounce key
@@ -51,7 +51,7 @@ func (ts *Set) countPublished(t *Topic, m *Message) {
 	t.dirty = true
 	if m.Key != 0 && ts.Store.Level >= feature.Level4 || m.Series.Debounced() {
 		t.usage.Coalesces = t.usage.Coalesces || m.Key.Coalesces()
-		t.usage.KeyedUntil = max(t.usage.KeyedUntil, block.ExpiryAfter(ts.Store.Stamp.Cluster, m.Retention))
+		t.KeepKeyedUntil(block.ExpiryAfter(ts.Store.Stamp.Cluster, m.Retention))
 	}
 }
 

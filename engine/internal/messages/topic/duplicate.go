@@ -1,6 +1,8 @@
 package topic
 
 import (
+	"time"
+
 	"tercet.dev/tercet/engine/internal/storage/block"
 	"tercet.dev/tercet/engine/proto"
 )
@@ -47,7 +49,8 @@ func (ts *Set) copyEntries(t *Topic, items []CopyItem, records []proto.RecordCop
 		}
 		start := len(data)
 		data = c.Append(data)
-		b.Add(ts.Store.Pos, c.Retention, len(data)-start, int(c.Size()))
+		named := it.Block != nil && it.Block.RetentionAt(it.At).Named()
+		b.Add(ts.Store.Pos, block.RetentionOf(time.Duration(c.Retention)*time.Second, named), len(data)-start, int(c.Size()))
 		ts.Store.Pos++
 		b.AddID(it.ID)
 		b.AddDep(it.Dep)

@@ -23,6 +23,7 @@ type Topic struct {
 	lastID proto.StreamID
 	// published and bytes count everything ever published.
 	published, bytes uint64
+	unclaimedAt      int64 // from feature level 10
 	dirty            bool
 	streamState
 
@@ -75,7 +76,7 @@ func (t *Topic) Attach(groups any) { t.attached = groups }
 
 func (t *Topic) appendRow(b []byte) []byte {
 	more := t.hasMore()
-	b = append(b, store.RowVersion, proto.Flags(more))
+	b = append(b, store.RowVersion, proto.Flags(more, t.unclaimedAt != 0))
 	b = codec.AppendBytes(b, t.Name)
 	b = binary.AppendUvarint(b, t.next)
 	b = proto.AppendStreamID(b, t.lastID)
@@ -84,17 +85,23 @@ func (t *Topic) appendRow(b []byte) []byte {
 	if more {
 		b = t.appendMore(b)
 	}
+	if t.unclaimedAt != 0 {
+		b = binary.AppendUvarint(b, uint64(t.unclaimedAt))
+	}
 	return t.streamState.append(b)
 }
 
 // Parse decodes a topic's checkpoint row.
 func Parse(inc uint64, row []byte) (*Topic, error) {
 	r := store.ReadRow(store.RowTopic, row)
-	f := r.Flags(1)
+	f := r.Flags(2)
 	t := New(r.Text(), inc)
 	t.next, t.lastID, t.published, t.bytes = r.Uvarint(), r.StreamID(), r.Uvarint(), r.Uvarint()
 	if f&1 != 0 {
 		t.parseMore(&r.Reader)
+	}
+	if f&2 != 0 {
+		t.unclaimedAt = int64(r.UpTo(1 << 61))
 	}
 	t.streamState = parseStreamPart(&r.Reader)
 	t.gone = t.first

@@ -22,6 +22,20 @@ func (ts *Set) MarkStreamed(t *Topic) {
 	}
 }
 
+// KeepKeyedUntil records the expiry of a message with a message key or a debounce key.
+func (t *Topic) KeepKeyedUntil(expiry int64) {
+	t.usage.KeyedUntil, t.dirty = max(t.usage.KeyedUntil, expiry), true
+}
+
+// SetUnclaimedAt changes UnclaimedAt.
+func (t *Topic) SetUnclaimedAt(at int64) {
+	t.dirty = t.dirty || at != t.unclaimedAt
+	t.unclaimedAt = at
+}
+
+// UnclaimedAt returns the first expiry among the messages that were published while the topic had no group, or 0. A group resets it.
+func (t *Topic) UnclaimedAt() int64 { return t.unclaimedAt }
+
 // InferUsage derives the usage of a topic that predates feature level 4. It reads no payload,
 // because Apply could not survive a damaged one. streamGroups is set if Valkey commands have
 // created one of its groups or consumers.

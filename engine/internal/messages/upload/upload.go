@@ -103,7 +103,7 @@ func (us *Set) AddPart(r *proto.Reader, end uint32, res *proto.Result) {
 }
 
 // EndLarge ends an upload after an attempt to publish it to t. The parts are kept only if res says that a new message was stored.
-func (us *Set) EndLarge(u *Upload, t *topic.Topic, retention uint32, res *proto.Result) {
+func (us *Set) EndLarge(u *Upload, t *topic.Topic, retention block.Retention, res *proto.Result) {
 	if res.Code != errs.OK || res.Published.ID(0).Kind == proto.KindDuplicate {
 		us.EndUpload(u, true)
 		return

@@ -19,14 +19,14 @@ type Block struct {
 	Base          uint64
 	Count         uint32
 	Uniform       bool // all messages have the same retention
-	retention0    uint32
+	retention0    Retention
 	Index         uint64
 	Cluster, Wall int64 // the entry's timestamps, in milliseconds
 	Stream        proto.StreamID
 	ids           []proto.StreamID // every message's ID; set only if the IDs are not consecutive from Stream
 	Bytes         uint64           // total size of the records
 	LastExpiry    int64            // cluster time at which the last message expires
-	Retention     []uint32
+	Retention     []Retention
 	Runs          []PosRun
 	run0          [1]PosRun
 	// sizes holds each message's approximate size, including the parts of large messages. It is set only if a message exceeds sizeTableThreshold.
@@ -55,8 +55,8 @@ type Block struct {
 // End returns the offset after the block's last message.
 func (b *Block) End() uint64 { return b.Base + uint64(b.Count) }
 
-// retentionOf returns the i-th message's retention in seconds, or 0 if it never expires.
-func (b *Block) retentionOf(i uint32) uint32 {
+// RetentionAt returns the i-th message's retention.
+func (b *Block) RetentionAt(i uint32) Retention {
 	if b.Refs != nil {
 		return b.Ref(i).Retention
 	}
@@ -85,13 +85,18 @@ func (b *Block) Expiry(i uint32) int64 {
 	if b.Refs != nil {
 		return b.Ref(i).Expiry()
 	}
-	return ExpiryAfter(b.Cluster, b.retentionOf(i))
+	return ExpiryAfter(b.Cluster, b.RetentionAt(i))
+}
+
+// ExpiresLikePrevious reports whether the i-th message has the deployment, publish time and retention of the one before it.
+func (b *Block) ExpiresLikePrevious(i uint32) bool {
+	return i > 0 && b.RetentionAt(i) == b.RetentionAt(i-1) && b.PublishedAt(i) == b.PublishedAt(i-1) && b.Dep(i) == b.Dep(i-1)
 }
 
 // WallExpiry returns the i-th message's expiry in wall time, as reported to clients, or 0 if it never expires.
 func (b *Block) WallExpiry(i uint32) int64 {
-	if r := b.retentionOf(i); r != 0 {
-		return b.PublishedWall(i) + int64(r)*1000
+	if r := b.RetentionAt(i); r != 0 {
+		return ExpiryAfter(b.PublishedWall(i), r)
 	}
 	return 0
 }
@@ -145,7 +150,7 @@ func (b *Block) ByPos(pos uint32) (uint32, bool) {
 
 // Add appends a message to the header of a block under construction. size is the size of its record; whole also includes the parts of
 // a large message.
-func (b *Block) Add(pos uint32, retention uint32, size, whole int) {
+func (b *Block) Add(pos uint32, retention Retention, size, whole int) {
 	i := b.Count
 	b.Count++
 	if i == 0 {
@@ -285,15 +290,15 @@ func (b *Block) Parse(topic, base uint64, row []byte) error {
 		b.parseDeps(&r)
 	}
 	if flags&blockRetentionTable == 0 {
-		b.Uniform, b.retention0 = true, uint32(r.UpTo(1<<32-1))
+		b.Uniform, b.retention0 = true, ParseRetention(&r)
 		b.LastExpiry = b.Expiry(0)
 	} else {
 		if n > uint64(len(r.Rest)) {
 			return proto.ErrMalformed
 		}
-		b.Retention = make([]uint32, n)
+		b.Retention = make([]Retention, n)
 		for i := range b.Retention {
-			b.Retention[i] = uint32(r.UpTo(1<<32 - 1))
+			b.Retention[i] = ParseRetention(&r)
 			b.LastExpiry = max(b.LastExpiry, b.Expiry(uint32(i)))
 		}
 	}
@@ -351,7 +356,7 @@ func (b *Block) parseRefs(r *proto.Reader, keyed bool) error {
 	from, bytes := uint64(0), uint64(0)
 	for range r.Count(9) {
 		run := RefRun{Index: r.Uvarint(), Pos: uint32(r.UpTo(1<<32 - 1)), Count: uint32(r.UpTo(1<<32 - 1)), Cluster: int64(r.UpTo(1 << 60)), Wall: int64(r.UpTo(1 << 60)),
-			Due: int64(r.UpTo(1 << 61)), Retention: uint32(r.UpTo(1<<32 - 1)), Bytes: uint32(r.UpTo(1<<32 - 1)), Dep: r.Uvarint(), From: uint32(from)}
+			Due: int64(r.UpTo(1 << 61)), Retention: ParseRetention(r), Bytes: uint32(r.UpTo(1<<32 - 1)), Dep: r.Uvarint(), From: uint32(from)}
 		if run.Count == 0 {
 			return proto.ErrMalformed
 		}
@@ -432,5 +437,5 @@ func (b *Block) OwnRecord(entry []byte, start, size uint32) uint32 {
 
 // HeaderBytes estimates the memory that a decoded header takes, for the header cache's budget.
 func HeaderBytes(b *Block) int64 {
-	return 312 + 4*int64(cap(b.Retention)+cap(b.sizes)) + 8*int64(len(b.Runs)+cap(b.keys)) + 16*int64(cap(b.ids))
+	return 320 + 4*int64(cap(b.sizes)) + 8*int64(cap(b.Retention)+len(b.Runs)+cap(b.keys)) + 16*int64(cap(b.ids))
 }

@@ -5,7 +5,6 @@ import (
 	"math"
 	"slices"
 
-	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/engine/proto"
 )
@@ -17,21 +16,13 @@ type RefRun struct {
 	Pos, Count    uint32
 	Cluster, Wall int64 // timestamps of the entry that published them
 	Due           int64
-	Retention     uint32
+	Retention     Retention
 	Bytes         uint32 // total size including the parts of large messages; saturates at math.MaxUint32
 	Dep           uint64
 	Key           proto.HashedKey
 	From          uint32
 	// Series is set while a message with a debounce key is delayed. Such a run has one message.
 	Series proto.Series
-}
-
-// ExpiryAfter returns the cluster time at which a message published at that time expires, or order.Never. retention is in seconds.
-func ExpiryAfter(published int64, retention uint32) int64 {
-	if retention == 0 {
-		return order.Never
-	}
-	return published + int64(retention)*1000
 }
 
 // Expiry returns the cluster time at which the run's messages expire, or order.Never.
@@ -85,7 +76,7 @@ func ParseRuns(kind byte, index uint64, row []byte) ([]RefRun, error) {
 	runs := slices.Grow([]RefRun(nil), n)
 	for range n {
 		run := RefRun{Index: index, Cluster: cluster, Wall: wall, Pos: uint32(r.UpTo(math.MaxUint32)), Count: uint32(r.UpTo(math.MaxUint32)),
-			Due: int64(r.UpTo(1 << 61)), Retention: uint32(r.UpTo(math.MaxUint32)), Bytes: uint32(r.UpTo(math.MaxUint32)), Dep: r.Uvarint()}
+			Due: int64(r.UpTo(1 << 61)), Retention: ParseRetention(&r.Reader), Bytes: uint32(r.UpTo(math.MaxUint32)), Dep: r.Uvarint()}
 		if debounced {
 			run.Series = r.Series()
 		}

@@ -44,7 +44,7 @@ func (b *Block) Split(bytesMax uint64) (blocks []*Block) {
 			if whole.sizes != nil {
 				withParts = max(withParts, whole.sizes[i])
 			}
-			b.Add(pos, whole.retentionOf(i), int(end-start), int(withParts))
+			b.Add(pos, whole.RetentionAt(i), int(end-start), int(withParts))
 			b.AddID(whole.StreamOf(i))
 			b.AddKey(whole.Key(i))
 			b.AddDep(whole.Dep(i))

@@ -26,6 +26,7 @@ const (
 	RowStaged       = 'Q' // topic, raft index -> records of delayed messages; written once
 	RowStagedIndex  = 'Z' // topic, raft index -> the delayed messages of that entry; updated like RowDue
 	RowStagedExpiry = 'W' // expiry tick, topic, raft index; written once
+	RowExtended     = 'w' // topic, raft index, expiry tick of a rescheduled message; written once, from level 10
 	RowPlace        = 'R' // topic, raft index, position -> offsets of delayed messages that became due; written once
 	RowChange       = 'J' // topic, raft index, position -> a rescheduled or cancelled delayed message; checkpoint
 	RowReplaced     = 'e' // topic, raft index, later raft index -> the debounced messages that it replaced; written once, from level 8
@@ -51,7 +52,7 @@ const (
 
 // TopicRows are the kinds whose key begins with a topic.
 var TopicRows = []byte{RowBlock, RowByIndex, RowByStream, RowTopic, RowGroup, RowChunk, RowFloor, RowStaged, RowStagedIndex, RowPlace, RowPart, RowPosting, RowKept,
-	RowKeptID, RowTurn, RowBucket, RowMarks, RowConsumer, RowReplaced, RowSettled}
+	RowKeptID, RowTurn, RowBucket, RowMarks, RowConsumer, RowReplaced, RowSettled, RowExtended}
 
 // RowVersion is the first byte of most rows' values.
 const RowVersion = 1

@@ -11,7 +11,7 @@ const (
 	// In a shortage, paged state keeps the default budgets of a node with 512 MiB, so that consumers can still drain a backlog.
 	indexBytesMin, residentSlotsMin = 16 << 20, 1 << 16
 	// slotBytes is about the memory of an unacknowledged message with its timers.
-	slotBytes = 128
+	slotBytes = 136
 	// slotsPerEntry bounds by how much one log entry lowers SlotBudget, and so what it evicts.
 	slotsPerEntry = 1 << 13
 )

@@ -100,7 +100,7 @@ func (t *Topic) setGroup(version uint64, c *proto.GroupSet, ends Positions) errs
 	switch {
 	case c.Settings != nil && !settings.ValidGroup(feature.Max, c.Settings, c.Also): // the caller checks the cells' level
 		return errs.BadRequest
-	case existed && settings.CheckDeadLetterTopic(new(Patched(t.Group(c.Group).GroupSettings(), c))) != nil:
+	case existed && settings.CheckDeadLetterTopic(feature.Max, new(Patched(t.Group(c.Group).GroupSettings(), c))) != nil:
 		return errs.BadRequest
 	case existed:
 	case !c.Create && !t.Exists():

@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/raft/nodetest"
@@ -33,7 +34,7 @@ func randomCommand(rng *rand.Rand, topic string) proto.Command {
 	case n < 12:
 		set.Seek = true
 	default:
-		set.Create, set.Settings = n > 13, &proto.GroupSettings{MaxConcurrency: rng.IntN(3), Park: n%2 == 0}
+		set.Create, set.Settings = n > 13, &proto.GroupSettings{MaxConcurrency: rng.IntN(3), Park: settings.Choice(n % 3)}
 		set.Only = []proto.SettingMask{0, proto.OnlyMaxConcurrency, proto.OnlyPark}[rng.IntN(3)]
 	}
 	return set

@@ -430,7 +430,7 @@ test("commands survive a paste into a shell", async () => {
     await api("PUT", `/v1/topics/${name}/groups/${name}`, {});
     for (const [path, verb, operands, flags] of [
       [`groups/${name}`, "receive", [name], ["--group", name, "--ack"]],
-      [`groups/${name}/dead-letters`, "group set", [name, name], ["--max-deliveries", "5", "--park"]],
+      [`groups/${name}/dead-letters`, "group set", [name, name], ["--max-deliveries", "5"]],
       ["messages", "send", [name, "%7B%22id%22%3A%201%7D"], []],
     ]) {
       await open(`topics/${name}/${path}`);

@@ -21,8 +21,8 @@ const causesShownMax = 25;
 const sampleLifeMs = 15_000;
 
 /** @type {(topicPath: string, groupPath: string) => Child} */
-const noDeadLetters = (topicPath, groupPath) => empty("No dead letters", "A group keeps a failing message as a dead letter once it has a delivery limit.",
-  commandLine("tercet group set", [topicPath, groupOperand(groupPath)], ["--max-deliveries", "5", "--park"]));
+const noDeadLetters = (topicPath, groupPath) => empty("No dead letters", "A message becomes a dead letter when it runs out of time or deliveries. To end the retries sooner, set a limit.",
+  commandLine("tercet group set", [topicPath, groupOperand(groupPath)], ["--max-deliveries", "5"]));
 
 /** @param {Route} route */
 export async function deadLetterGroupsPage(route) {

@@ -7,7 +7,7 @@ import { h } from "./dom.js";
 import { bytes, count, duration } from "./format.js";
 import { button, card, facts, muted } from "./ui.js";
 
-/** @typedef {{title: string, "x-default"?: string, "x-syntax"?: string}} Schema */
+/** @typedef {{title: string, type?: string | string[], "x-default"?: string, "x-syntax"?: string}} Schema */
 
 /**
  * The server's table of settings, by API name. A setting that is missing here is shown under that name.
@@ -32,6 +32,12 @@ const defaultOf = (name) => known?.[name]?.["x-default"] ?? "not set";
 /** @param {string} name */
 const syntaxOf = (name) => known?.[name]?.["x-syntax"];
 
+/**
+ * Reports whether a setting is a boolean that can also be null.
+ * @param {string} name
+ */
+const isOptional = (name) => Array.isArray(known?.[name]?.type);
+
 /** @param {unknown} value */
 const textOf = (value) => (Array.isArray(value) ? value.join(", ") : String(value));
 
@@ -41,7 +47,7 @@ const textOf = (value) => (Array.isArray(value) ? value.join(", ") : String(valu
  */
 function display(name, value) {
   if (typeof value === "boolean") return value ? "yes" : muted("no");
-  if (value === 0 || textOf(value) === "") return muted(defaultOf(name));
+  if (value === null || value === 0 || textOf(value) === "") return muted(defaultOf(name));
   if (typeof value !== "number") return textOf(value);
   if (syntaxOf(name) === "seconds") return duration(value);
   return syntaxOf(name) === "bytes" ? bytes(value) : count(value);
@@ -52,10 +58,12 @@ function display(name, value) {
  * @param {unknown} value
  */
 function editor(name, value) {
-  if (typeof value === "boolean") {
-    const control = select(name, [["false", "no"], ["true", "yes"]]);
+  if (typeof value === "boolean" || value === null) {
+    /** @type {[string, string][]} */
+    const unset = isOptional(name) ? [["null", "default"]] : [];
+    const control = select(name, [...unset, ["false", "no"], ["true", "yes"]]);
     control.value = String(value);
-    return field(labelOf(name), control);
+    return field(labelOf(name), control, isOptional(name) ? `The default is ${defaultOf(name)}` : undefined);
   }
   const numeric = typeof value === "number";
   const unit = syntaxOf(name) === "seconds" ? "Seconds. " : syntaxOf(name) === "bytes" ? "Bytes. " : syntaxOf(name) === "n/unit" ? "Such as 100/s, 10/m, 5/h or 1/d. " : Array.isArray(value) ? "Comma-separated. " : "";
@@ -69,7 +77,7 @@ function editor(name, value) {
  * @param {unknown} previous
  */
 function parse(text, previous) {
-  if (typeof previous === "boolean") return text === "true";
+  if (typeof previous === "boolean" || previous === null) return JSON.parse(text);
   if (typeof previous === "number") return Number(text);
   return Array.isArray(previous) ? text.split(/[\s,]+/).filter(Boolean) : text.trim();
 }
@@ -80,7 +88,7 @@ function parse(text, previous) {
  * @param {boolean} editable
  */
 export function settingsCard(row, settings, editable) {
-  const entries = Object.entries(settings).filter(([name, value]) => name !== "paused" && (typeof value !== "object" || Array.isArray(value)));
+  const entries = Object.entries(settings).filter(([name, value]) => name !== "paused" && (typeof value !== "object" || value === null || Array.isArray(value)));
   const edit = () => ask({
     title: `Settings of ${describe(row)}`,
     content: h("div", { class: "fields" }, entries.map(([name, value]) => editor(name, value))),
@@ -100,6 +108,6 @@ export function settingsCard(row, settings, editable) {
  * @param {Settings} settings
  */
 export function overridesCard(settings) {
-  const entries = Object.entries(settings).filter(([, value]) => Boolean(value) && textOf(value) !== "");
+  const entries = Object.entries(settings).filter(([name, value]) => (isOptional(name) ? value !== null : Boolean(value) && textOf(value) !== ""));
   return entries.length > 0 && card("Overridden by subscriptions", null, facts(entries.map(([name, value]) => [labelOf(name), display(name, value)])));
 }

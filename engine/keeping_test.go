@@ -1,0 +1,263 @@
+package engine
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/census"
+	"tercet.dev/tercet/engine/settings"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+)
+
+const oneDay = 24 * time.Hour
+
+var unnamed = proto.NewMessage{RetentionDefault: true, Body: []byte("job")}
+
+// hoursKept returns the first of every sixth hour at which the group has neither a message nor a dead letter.
+func (l backlogLog) hoursKept() (hours int) {
+	for g := l.info(); g.Ready+uint64(g.Unsettled+g.Parked) > 0; g = l.info() {
+		if hours += 6; hours%48 == 0 {
+			l.restart()
+		}
+		l.elapse(6 * time.Hour)
+	}
+	want(l.t, "messages counted as lost", l.info().Lost.Total(), 1)
+	return hours
+}
+
+func TestUnhandledMessageIsKept(t *testing.T) {
+	named := proto.NewMessage{Retention: oneDay}
+	for name, c := range map[string]struct {
+		message proto.NewMessage
+		group   proto.GroupSettings
+		most    time.Duration
+		// The hours for which it is kept if it expires after a day, and if its last delivery fails at once.
+		expired, exhausted int
+	}{
+		"defaults":                  {message: unnamed, expired: 8 * 24, exhausted: 7 * 24},
+		"a computed retention":      {message: proto.NewMessage{Retention: oneDay, RetentionDefault: true}, expired: 8 * 24, exhausted: 7 * 24},
+		"park off":                  {message: unnamed, group: proto.GroupSettings{Park: settings.Off, ParkedRetention: oneDay}, expired: 24},
+		"named":                     {message: named, expired: 24, exhausted: 24},
+		"named, park":               {message: named, group: proto.GroupSettings{Park: settings.On}, expired: 8 * 24, exhausted: 7 * 24},
+		"named, parked retention":   {message: named, group: proto.GroupSettings{ParkedRetention: 2 * oneDay}, expired: 3 * 24, exhausted: 2 * 24},
+		"maximum":                   {message: unnamed, most: 3 * oneDay, expired: 3 * 24, exhausted: 3 * 24},
+		"maximum at the default":    {message: unnamed, most: oneDay, expired: 24, exhausted: 24},
+		"maximum, park":             {message: unnamed, most: oneDay, group: proto.GroupSettings{Park: settings.On}, expired: 8 * 24, exhausted: 7 * 24},
+		"maximum beyond seven days": {message: unnamed, most: 366 * oneDay, expired: 8 * 24, exhausted: 7 * 24},
+	} {
+		for _, pushed := range []bool{false, true} {
+			for _, fate := range []string{"undelivered", "retrying", "exhausted"} {
+				s, hours := c.group, c.expired
+				if fate == "exhausted" {
+					s.MaxDeliveries, hours = 1, c.exhausted
+				}
+				l := openBacklog(t, feature.Level10, Options{residentSlots: -1}, proto.GroupSettings{})
+				if l.do(&proto.TopicSet{Topic: "t", Settings: &proto.TopicSettings{RetentionMax: c.most}}); pushed {
+					l.subscribe(s, "")
+				} else {
+					l.configure(s)
+				}
+				l.do(copiesOf(1, c.message))
+				if fate != "undelivered" {
+					ds, _ := l.take(1)
+					l.settle(proto.Settle{Op: proto.Release}, ds...)
+				}
+				want(t, fmt.Sprintf("%s, %s, pushed %t", name, fate, pushed), l.hoursKept(), hours)
+				l.close()
+			}
+		}
+	}
+}
+
+func TestConsumersDoNotSeeAnExpiredDeadLetter(t *testing.T) {
+	l := openBacklog(t, feature.Level10, Options{}, proto.GroupSettings{})
+	l.do(copiesOf(1, unnamed))
+	ds, _ := l.take(1)
+	l.settle(proto.Settle{Op: proto.Release}, ds...)
+	l.elapse(2 * oneDay)
+	want(t, "fates", l.fates(), "1 parked []")
+	want(t, "acknowledgement", l.settle(proto.Settle{Op: proto.Acknowledge}, ds...).Codes[0], errs.MessageNotFound)
+	want(t, "by ID", l.do(&proto.ReceiveID{Topic: "t", Group: "g", ID: ds[0].ID, Visibility: time.Minute}).Code, errs.MessageNotFound)
+	l.redriveAll()
+	l.restart()
+	_, bodies := l.take(1)
+	want(t, "after a redrive", bodies, "job0")
+}
+
+func TestFinalizeKeepsWhatTheGroupIsOwed(t *testing.T) {
+	for most, hours := range map[time.Duration]int{0: 8 * 24, 3 * oneDay: 3 * 24} {
+		for _, delivered := range []bool{false, true} {
+			l := openBacklog(t, feature.Level9, Options{residentSlots: -1}, proto.GroupSettings{Park: settings.Off})
+			want(t, "park at level 9", l.info().Settings.Park, settings.Unset)
+			l.do(&proto.TopicSet{Topic: "t", Settings: &proto.TopicSettings{RetentionMax: most}})
+			if l.do(copiesOf(1, proto.NewMessage{Retention: oneDay})); delivered {
+				l.take(1)
+			}
+			l.restart()
+			l.do(&proto.Level{Level: feature.Level10})
+			want(t, fmt.Sprint("maximum ", most, ", delivered ", delivered), l.hoursKept(), hours)
+		}
+	}
+}
+
+func TestRescheduleMovesTheExpiry(t *testing.T) {
+	for name, c := range map[string]struct {
+		named, most, to time.Duration
+		// left is the retention that remains when the message is due, or 0 if the reschedule is refused.
+		left time.Duration
+	}{
+		"later":               {to: 5 * oneDay, left: oneDay},
+		"earlier":             {to: time.Minute, left: oneDay + 59*time.Minute},
+		"beyond seven days":   {to: 8 * oneDay},
+		"raised maximum":      {most: 366 * oneDay, to: 90 * oneDay, left: oneDay},
+		"to the maximum":      {most: 2 * oneDay, to: 2 * oneDay, left: time.Minute},
+		"beyond the maximum":  {most: 2 * oneDay, to: 2*oneDay + time.Second},
+		"to the named time":   {named: 2 * time.Hour, to: 2 * time.Hour, left: time.Minute},
+		"past the named time": {named: 2 * time.Hour, to: 2*time.Hour + time.Second},
+	} {
+		l := openBacklog(t, feature.Level10, Options{RecentBytes: -1}, proto.GroupSettings{})
+		l.do(&proto.TopicSet{Topic: "t", Settings: &proto.TopicSettings{RetentionMax: c.most}})
+		m, body := proto.NewMessage{Retention: c.named, RetentionDefault: c.named == 0, Delay: time.Hour}, largeBody(limits.PartBytes+1, 1)
+		upload := l.do(&proto.UploadOpen{Topic: "t"}).Upload
+		for i, p := range parts(body) {
+			l.do(&proto.UploadPart{Upload: upload, Number: uint32(i), Data: p})
+		}
+		published := l.do(commitOf(upload, body, m)).Published
+		code := l.do(&proto.Delayed{Topic: "t", ID: published.ID(0), Delay: c.to}).Code
+		if want(t, name+": refused", code == errs.BadRequest, c.left == 0); c.left == 0 {
+			continue
+		}
+		for _, step := range []time.Duration{c.to - time.Second, time.Second} {
+			l.elapse(step)
+			l.restart()
+			l.checkpoint()
+		}
+		want(t, name, checkLarge(t, l.testLog, "g", body).ExpiresAt-l.now.Wall, c.left.Milliseconds())
+		for range 3 {
+			l.elapse(10 * oneDay)
+			l.checkpoint()
+		}
+		want(t, name+": rows", rowCount(t, l.e, store.RowPart, store.RowLargeExpiry, store.RowStaged, store.RowStagedExpiry, store.RowExtended), 0)
+	}
+}
+
+func TestTopicWithoutAGroupCountsItsLosses(t *testing.T) {
+	delayed := unnamed
+	delayed.Delay = time.Hour
+	publish := copiesOf(2, unnamed)
+	for name, c := range map[string]struct {
+		level    uint32
+		commands []proto.Command
+		want     string
+	}{
+		"never read":  {feature.Level10, []proto.Command{publish, copiesOf(1, proto.NewMessage{Retention: time.Minute})}, "3"},
+		"delayed":     {feature.Level10, []proto.Command{copiesOf(1, delayed), &proto.Advance{By: time.Hour}, &proto.Tick{}}, "1"},
+		"finalized":   {feature.Level9, []proto.Command{publish, &proto.Level{Level: feature.Level10}}, "2"},
+		"level 9":     {feature.Level9, []proto.Command{publish}, "none"},
+		"purged":      {feature.Level10, []proto.Command{publish, &proto.Purge{Topic: "t"}}, "none"},
+		"read":        {feature.Level10, []proto.Command{publish, &proto.GroupSet{Topic: "t", Group: "g", Create: true}, &proto.GroupDelete{Topic: "t", Group: "g"}}, "none"},
+		"as a stream": {feature.Level10, []proto.Command{publish, &proto.StreamAdd{Key: "t", By: proto.AddAuto, Fields: [][]byte{{'f'}, {'v'}}}}, "none"},
+	} {
+		l := backlogLog{openTest(t, Options{}), t}
+		l.initLevel(c.level)
+		for _, command := range c.commands {
+			want(t, fmt.Sprintf("%s: %T", name, command), l.do(command).Code, errs.OK)
+		}
+		l.restart()
+		l.elapse(20 * oneDay)
+		got := "none"
+		if a, err := l.e.Query(proto.Query{Kind: proto.QueryGroup, Topic: "t", Group: census.UnroutedGroup}); err == nil {
+			got = fmt.Sprint(proto.LossCounts(&a.Groups[0].Lost)[proto.LostExpired])
+		}
+		want(t, name, got, c.want)
+		l.close()
+	}
+}
+
+func TestLargestGroupShedsItsUndeliveredDeadLetters(t *testing.T) {
+	l := openBacklog(t, feature.Level10, Options{residentSlots: -1, packBytes: 8 << 20}, proto.GroupSettings{})
+	var own proto.GroupSettings
+	settings.Groups.Find("parkedUndeliveredBytesMax").Set(&own, settings.Value{N: 1 << 30})
+	job := proto.NewMessage{RetentionDefault: true, Body: largeBody(2000, 1)}
+	for _, c := range []struct {
+		topic string
+		n     int
+		s     proto.GroupSettings
+	}{{"t", 1000, proto.GroupSettings{}}, {"small", 100, proto.GroupSettings{}}, {"own", 2000, own}} {
+		p := copiesOf(c.n, job)
+		p.Topic = c.topic
+		l.apply(&proto.GroupSet{Topic: c.topic, Group: "g", Create: true, Settings: &c.s}, p)
+	}
+	l.take(1)
+	l.elapse(2 * oneDay)
+	l.checkpoint()
+	size := l.info().ParkedUndeliveredBytes / 999
+	shed := func(room uint64) (fates string) {
+		for l.e.MayShed(room) {
+			want(t, "progress", l.do(&proto.Shed{Room: room}).Count > 0, true)
+		}
+		for _, topic := range []string{"t", "small", "own"} {
+			a, _ := l.e.Query(proto.Query{Kind: proto.QueryGroup, Topic: topic, Group: "g"})
+			g := a.Groups[0]
+			fates += fmt.Sprintf("[%d+%d lost %d]", g.Parked-g.ParkedUndelivered, g.ParkedUndelivered, g.Lost.Total())
+		}
+		return fates
+	}
+	want(t, "within the limits", shed(1<<40), "[1+999 lost 0][0+100 lost 0][0+2000 lost 0]")
+	l.e.shard.Groups.SharedUndeliveredMax = 500 * size
+	want(t, "the shared limit", shed(1<<40), "[1+400 lost 599][0+100 lost 0][0+2000 lost 0]")
+	want(t, "the first that is left", l.page(proto.QueryParked, 1, 1).Parked[0].Delivery.Receipt.Offset, 600)
+	want(t, "the disk", shed(2000*size), "[1+400 lost 599][0+100 lost 0][0+1500 lost 500]")
+	stored := l.e.shard.Store.RowBytes(store.RowKept)
+	want(t, "a full disk", shed(0), "[1+0 lost 999][0+0 lost 100][0+0 lost 2000]")
+	l.checkpoint()
+	if left := l.e.shard.Store.RowBytes(store.RowKept); left > stored/10 {
+		t.Errorf("the copies took %d bytes, and still take %d", stored, left)
+	}
+}
+
+func TestTopicIsNotOverwritten(t *testing.T) {
+	for _, line := range []string{
+		"set orders x", "setex orders 10 x", "mset orders x other y", "mset other y orders x", "msetex 2 other y orders x", "rename list orders",
+		"copy list orders replace", "copy stream orders replace", "rename stream orders", "sort list store orders", "sunionstore orders none",
+		"zunionstore orders 1 none", "bitop not orders none",
+	} {
+		for _, c := range []struct {
+			level             uint32
+			streamed, refused bool
+		}{{feature.Level10, false, true}, {feature.Level10, true, false}, {feature.Level9, false, false}} {
+			for _, inScript := range []bool{false, true} {
+				l := openTest(t, Options{})
+				l.initLevel(c.level)
+				l.do(&proto.Publish{Topic: "orders", Messages: []proto.NewMessage{unnamed}})
+				l.add("stream", proto.StreamID{Ms: 1}, "f", "v")
+				if l.call(0, "rpush list 1"); c.streamed {
+					l.do(&proto.StreamGroup{Op: proto.GroupCreate, Key: "orders", Group: "g", EntriesRead: -1})
+				}
+				orders := l.e.shard.Topics.ByName["orders"]
+				var reply string
+				if inScript || strings.HasPrefix(line, "copy stream") { // which only a speculation runs
+					replies, commit := l.script(t, line)
+					if reply = replies[0]; commit != nil {
+						l.do(commit)
+					}
+				} else {
+					reply = l.call(0, line)
+				}
+				what := fmt.Sprintf("%s, %+v, in a script %t: %s", line, c, inScript, reply)
+				want(t, what, strings.Contains(reply, "WRONGTYPE"), c.refused)
+				want(t, what+": the topic is kept", l.e.shard.Topics.ByName["orders"] == orders, c.refused)
+				if c.refused {
+					want(t, what+": nothing else has changed", l.call(0, "exists other list stream"), l.call(0, "exists list list"))
+				}
+				l.close()
+			}
+		}
+	}
+}

@@ -1,0 +1,44 @@
+package raft
+
+import (
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/engine/proto"
+)
+
+func TestUndeliveredDeadLettersGiveWayOnAFillingDisk(t *testing.T) {
+	const reserve, letters, size = 8 << 20, 64, 64 << 10
+	m := newMachines(testSeed(t))
+	c := newCluster(t, func(cfg *Config) { m.use(cfg); cfg.DiskReserve, cfg.VirtualClock = reserve, true })
+	c.start(founders...)
+	c.inSync(3)
+	lead, filling := c.roles()
+	via := c.node(lead)
+	do := func(command proto.Command) { must(t, via, Proposal{Command: command.AppendTo(nil)}) }
+	do(&proto.GroupSet{Topic: "abandoned", Group: "g", Create: true})
+	for range letters {
+		do(&proto.Publish{Topic: "abandoned", Messages: []proto.NewMessage{{RetentionDefault: true, Body: make([]byte, size)}}})
+	}
+	do(&proto.Advance{By: 25 * time.Hour})
+	group := func() proto.GroupInfo {
+		a, err := via.Query(testContext(t), proto.Query{Kind: proto.QueryGroup, Topic: "abandoned", Group: "g"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return a.Groups[0]
+	}
+	if g := group(); g.ParkedUndelivered != letters {
+		t.Fatalf("before the disk fills: %+v", g)
+	}
+	const room, capacity = letters * size / 2, 1 << 30
+	m.logs[filling].SetCapacity(capacity)
+	free, reserved := c.node(filling).space()
+	m.logs[filling].SetCapacity(capacity - free + reserved + room)
+	c.eventually("dead letters to be shed", func() bool { return group().ParkedUndeliveredBytes <= room })
+	if g := group(); g.Parked == 0 || g.Lost.Total() != uint64(letters-g.Parked) {
+		t.Errorf("%d are left, and %d counted as lost", g.Parked, g.Lost.Total())
+	}
+	must(t, via, Proposal{Command: publishCommand("other", "x")})
+	c.agree()
+}
