@@ -32,9 +32,7 @@ export function sendOne(topic: string, defaults: Defaults, body: string, options
     const pending = { message: builder.build(body, options), uncertain: false, resolve, reject };
     const messageId = builder.capture(body, options);
     if (messageId) return resolve({ messageId });
-    const completed = builder.complete([pending.message]);
-    if (completed) completed.then(() => enqueue(path, pending), reject);
-    else enqueue(path, pending);
+    enqueue(path, pending);
   }));
 }
 
@@ -69,7 +67,6 @@ export function sendMany<M extends SendOptions>(
         reject(error);
       }
     }
-    await builder.complete(batch.map(({ message }) => message));
     await publish(path, batch, true);
     if (failed) throw new BatchError(results);
     return results as Sent[];

@@ -7,8 +7,6 @@ import type { Outgoing, SendOptions } from "./outgoing.js";
 /** What an entry point adds to its messages. */
 export type Defaults = {
   deploymentId?: () => string | undefined;
-  /** Adds what depends on the topic's settings. That may take a request, so the outbox does without. */
-  complete?: (topic: string, messages: Outgoing[]) => Promise<void> | undefined;
 };
 
 export class Builder {
@@ -36,10 +34,6 @@ export class Builder {
   /** In a unit test that captures sends, this collects the message and returns its ID. */
   capture(body: string, given: SendOptions): string | undefined {
     return shared.capture?.send(this.topic, body, this.options(given));
-  }
-
-  complete(messages: Outgoing[]): Promise<void> | undefined {
-    return this.defaults.complete?.(this.topic, messages);
   }
 }
 

@@ -10,7 +10,6 @@ import { shared } from "./hooks.js";
 import { addHeader, DELAY, IDEMPOTENCY_KEY, prepare, RETENTION } from "./outgoing.js";
 import type { Outgoing } from "./outgoing.js";
 import { toJSON } from "./payload.js";
-import { addRetention } from "./push-retention.js";
 import { fetchFromAnyNode, pinnedDeployment, sendingClient } from "./push-transport.js";
 
 type Extensions = { debounce?: { key: string; maxWaitSeconds?: number }; deliverAt?: Date };
@@ -19,13 +18,12 @@ type Options = Omit<SendOptions, "telemetry"> & Extensions;
 const BEYOND_LATIN1 = /[\u0100-\uffff]/; // the SDK throws on these characters in a header
 const CONCURRENCY_KEY = "vqs-experimental-concurrency-key";
 /** The SDK pins a message to its deployment, except in development. */
-const DEFAULTS: Defaults = { complete: addRetention };
+const DEFAULTS: Defaults = {};
 
 export async function send<T>(topic: string, payload: T, options: SendOptions & Extensions = {}): Promise<SendResult<T>> {
   return building(topic, DEFAULTS, async (builder) => {
     if (shared.capture) return { messageId: builder.capture(toJSON(payload), options) as string };
     const message = build(builder, payload, options);
-    await builder.complete([message]);
     const { payload: body, ...carried } = forSDK(message);
     return sendingClient().send(previewPrefix() + topic, body as T, { ...options, ...carried });
   });
@@ -42,7 +40,6 @@ export async function sendBatch<T>(
       return messages.map((m) => ({ status: "sent", messageId: builder.capture(toJSON(m.payload), m) as string }));
     }
     const all = messages.map((message) => build(builder, message.payload, message));
-    await builder.complete(all);
     const needsUTF8 = all.some(({ head }) => BEYOND_LATIN1.test(head));
     const request = (batch: Outgoing[]): Promise<BatchSendResult[]> =>
       needsUTF8 ? sendFrames(topic, batch) : sendingClient().sendBatch(previewPrefix() + topic, batch.map(forSDK), options);

@@ -11,7 +11,6 @@ import { receivedDetails } from "./push-delivery.js";
 import type { Details } from "./push-delivery.js";
 import { withoutPrefix } from "./push-handler.js";
 import type { HandlerFunction } from "./push-handler.js";
-import { addRetention } from "./push-retention.js";
 import { pinnedDeployment, pollingClient } from "./push-transport.js";
 import { defineTopic } from "./topic.js";
 import type { Topic, TopicOptions } from "./topic.js";
@@ -29,13 +28,13 @@ export type { OutboxDatabase, OutboxPool, Transaction } from "./outbox-drivers.j
 export type { Flushed } from "./outbox-relay.js";
 export type { Topic, TopicOptions };
 
-/** Defines a typed topic. Its messages have the defaults of `send`: DEPLOYMENT_ID, and a day's retention after a delay. */
+/** Defines a typed topic. Like those of `send`, its messages are pinned to DEPLOYMENT_ID. */
 export function topic<Input = unknown, Output = Input>(
   name: string,
   schema?: Schema<Input, Output>,
   options?: TopicOptions,
 ): Topic<Input, Output> {
-  return defineTopic({ deploymentId: pinnedDeployment, complete: addRetention }, name, schema, options);
+  return defineTopic({ deploymentId: pinnedDeployment }, name, schema, options);
 }
 
 /** Polls once, as the SDK's PollingQueueClient does. */

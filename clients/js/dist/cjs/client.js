@@ -2083,9 +2083,6 @@ class Builder {
     capture(body, given) {
         return shared.capture?.send(this.topic, body, this.options(given));
     }
-    complete(messages) {
-        return this.defaults.complete?.(this.topic, messages);
-    }
 }
 /** Runs a call that sends messages, inside the send hook. */
 function building(topic, defaults, send) {
@@ -2296,11 +2293,7 @@ function sendOne(topic, defaults, body, options) {
         const messageId = builder.capture(body, options);
         if (messageId)
             return resolve({ messageId });
-        const completed = builder.complete([pending.message]);
-        if (completed)
-            completed.then(() => enqueue(path, pending), reject);
-        else
-            enqueue(path, pending);
+        enqueue(path, pending);
     }));
 }
 /** Sends messages in order. One that cannot be encoded fails alone. */
@@ -2333,7 +2326,6 @@ function sendMany(topic, defaults, messages, encode) {
                 reject(error);
             }
         }
-        await builder.complete(batch.map(({ message }) => message));
         await publish(path, batch, true);
         if (failed)
             throw new BatchError(results);

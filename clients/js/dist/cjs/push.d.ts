@@ -36,7 +36,7 @@ declare function send<T>(topic: string, payload: T, options?: SendOptions & Exte
 /** Sends any number of messages, in order. After a failure that a retry could repair, the later ones are not sent. */
 declare function sendBatch<T>(topic: string, messages: readonly (BatchSendMessage<T> & Extensions)[], options?: BatchSendOptions): Promise<BatchSendResult[]>;
 
-/** Defines a typed topic. Its messages have the defaults of `send`: DEPLOYMENT_ID, and a day's retention after a delay. */
+/** Defines a typed topic. Like those of `send`, its messages are pinned to DEPLOYMENT_ID. */
 declare function topic<Input = unknown, Output = Input>(name: string, schema?: Schema<Input, Output>, options?: TopicOptions): Topic<Input, Output>;
 /** Polls once, as the SDK's PollingQueueClient does. */
 declare function receive<T = unknown>(topic: string, group: string, handler: HandlerFunction<T>, options?: ReceiveOptions): Promise<ReceiveResult>;

@@ -448,56 +448,6 @@ function withError(response, error) {
     return response;
 }
 
-// Chooses the retention of a delayed message that names none.
-const HOUR = 3600;
-const DAY = 24 * HOUR;
-/** Keeps a delayed message for a day after it is due, or as long as the topic allows. It never shortens the topic's default. */
-function addRetention(topic, messages) {
-    const delayed = messages.filter(({ headers }) => Number(headers[client.DELAY]) > 0 && headers[client.RETENTION] === undefined);
-    if (delayed.length === 0)
-        return undefined;
-    return topicSettings(client.previewPrefix() + topic).then((settings) => {
-        if (settings)
-            delayed.forEach((message) => outlastDelay(message, settings));
-    });
-}
-function outlastDelay(message, settings) {
-    const delay = Number(message.headers[client.DELAY]);
-    const usual = settings.retentionDefaultSeconds || DAY;
-    const limit = settings.retentionMaxSeconds || 7 * DAY;
-    const afterDelay = limit > 7 * DAY && delay >= Math.max(usual, DAY) ? usual : Math.min(usual, HOUR);
-    const seconds = Math.min(delay + DAY, limit);
-    if (seconds > Math.max(usual, delay + afterDelay))
-        client.addHeader(message, client.RETENTION, String(seconds));
-}
-const topics = new Map();
-/** Caches a topic's settings for a minute, and returns null if they are unknown. A transient failure is not cached. */
-function topicSettings(topic) {
-    let settings = topics.get(topic);
-    if (!settings) {
-        settings = readTopicSettings(topic);
-        topics.set(topic, settings);
-        const forget = () => topics.delete(topic);
-        settings.then(() => setTimeout(forget, 60_000).unref(), forget);
-    }
-    return settings.catch(() => null);
-}
-/** A topic that does not exist yet has the defaults. A token with only the scope publish may read only its retention. */
-async function readTopicSettings(topic) {
-    const path = `/v1/topics/${encodeURIComponent(topic)}`;
-    const whole = await callTercet(path);
-    const denied = whole.status === 403;
-    const response = denied ? await callTercet(`${path}/retention`) : whole;
-    const body = JSON.parse(await response.text());
-    if (response.ok)
-        return denied ? body : body.settings;
-    if (body.code === "topic_not_found")
-        return {};
-    if (response.status === 403)
-        return null;
-    throw new Error(`cannot read topic ${topic}: HTTP ${response.status}`);
-}
-
 const BODY_BYTES_MAX = 1 << 20; // Tercet pushes a larger message by its ID
 /** Makes a route that takes a Request, or an event with one. It verifies each push, and reports errors to Tercet. */
 function handleCallback(handler, options) {
@@ -557,13 +507,12 @@ async function readBody(stream) {
 const BEYOND_LATIN1 = /[\u0100-\uffff]/; // the SDK throws on these characters in a header
 const CONCURRENCY_KEY = "vqs-experimental-concurrency-key";
 /** The SDK pins a message to its deployment, except in development. */
-const DEFAULTS = { complete: addRetention };
+const DEFAULTS = {};
 async function send(topic, payload, options = {}) {
     return client.building(topic, DEFAULTS, async (builder) => {
         if (client.shared.capture)
             return { messageId: builder.capture(client.toJSON(payload), options) };
         const message = build(builder, payload, options);
-        await builder.complete([message]);
         const { payload: body, ...carried } = forSDK(message);
         return sendingClient().send(client.previewPrefix() + topic, body, { ...options, ...carried });
     });
@@ -575,7 +524,6 @@ async function sendBatch(topic, messages, options) {
             return messages.map((m) => ({ status: "sent", messageId: builder.capture(client.toJSON(m.payload), m) }));
         }
         const all = messages.map((message) => build(builder, message.payload, message));
-        await builder.complete(all);
         const needsUTF8 = all.some(({ head }) => BEYOND_LATIN1.test(head));
         const request = (batch) => needsUTF8 ? sendFrames(topic, batch) : sendingClient().sendBatch(client.previewPrefix() + topic, batch.map(forSDK), options);
         const failed = (batch, statusCode, error) => batch.map(() => ({ status: "failed", statusCode, error, retryable: true }));
@@ -633,9 +581,9 @@ async function sendFrames(topic, messages) {
     return JSON.parse(text).results;
 }
 
-/** Defines a typed topic. Its messages have the defaults of `send`: DEPLOYMENT_ID, and a day's retention after a delay. */
+/** Defines a typed topic. Like those of `send`, its messages are pinned to DEPLOYMENT_ID. */
 function topic(name, schema, options) {
-    return client.defineTopic({ deploymentId: pinnedDeployment, complete: addRetention }, name, schema, options);
+    return client.defineTopic({ deploymentId: pinnedDeployment }, name, schema, options);
 }
 /** Polls once, as the SDK's PollingQueueClient does. */
 async function receive(topic, group, handler, options) {

@@ -2082,9 +2082,6 @@ class Builder {
     capture(body, given) {
         return shared.capture?.send(this.topic, body, this.options(given));
     }
-    complete(messages) {
-        return this.defaults.complete?.(this.topic, messages);
-    }
 }
 /** Runs a call that sends messages, inside the send hook. */
 function building(topic, defaults, send) {
@@ -2295,11 +2292,7 @@ function sendOne(topic, defaults, body, options) {
         const messageId = builder.capture(body, options);
         if (messageId)
             return resolve({ messageId });
-        const completed = builder.complete([pending.message]);
-        if (completed)
-            completed.then(() => enqueue(path, pending), reject);
-        else
-            enqueue(path, pending);
+        enqueue(path, pending);
     }));
 }
 /** Sends messages in order. One that cannot be encoded fails alone. */
@@ -2332,7 +2325,6 @@ function sendMany(topic, defaults, messages, encode) {
                 reject(error);
             }
         }
-        await builder.complete(batch.map(({ message }) => message));
         await publish(path, batch, true);
         if (failed)
             throw new BatchError(results);
