@@ -14,4 +14,3 @@ vercel:
     # The delay between retries doubles up to this. After the last one, the message is kept as a dead letter.
     retryAfterMaxSeconds: 3600
     maxDeliveries: 16
-    park: true

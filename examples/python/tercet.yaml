@@ -3,8 +3,8 @@ topics:
   - {name: orders, retentionDefaultSeconds: 604800}
   - {name: emails, retentionDefaultSeconds: 604800}
 groups:
-  - {topic: orders, name: process-order, maxDeliveries: 32, park: true, parkedRetentionSeconds: 604800}
-  - {topic: emails, name: send-email, maxDeliveries: 3, park: true, parkedRetentionSeconds: 604800}
+  - {topic: orders, name: process-order, maxDeliveries: 32}
+  - {topic: emails, name: send-email, maxDeliveries: 3}
 schedules:
   - name: stocktaking
     topic: emails
