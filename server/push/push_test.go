@@ -30,7 +30,7 @@ func TestInline(t *testing.T) {
 	for name, want := range map[string]string{
 		"ce-specversion": "1.0", "ce-type": "com.vercel.queue.v2beta", "ce-source": "/topic/orders/consumer/billing", "ce-id": id,
 		"ce-vqsqueuename": "orders", "ce-vqsconsumergroup": "billing", "ce-vqsmessageid": id, "ce-vqsregion": "iad1", "ce-vqsdeliverycount": "1",
-		"Content-Type": "application/json; charset=utf-8", "Authorization": "Bearer t0ken", "User-Agent": "tercet/test",
+		"Content-Type": "application/json; charset=utf-8", "Authorization": "Bearer t0ken", "User-Agent": "tercet/test", "Sec-Fetch-Site": "same-origin",
 		"x-vercel-queue-traceparent": "00-a-b-01", "x-vercel-queue-tracestate": "k=v", "tercet-header-x-app": "one", "webhook-id": id,
 	} {
 		if got := p.Header.Values(name); len(got) != 1 || got[0] != want {

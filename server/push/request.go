@@ -121,6 +121,8 @@ func (e *event) request(ctx context.Context) (*http.Request, error) {
 func (e *event) signed(ctx context.Context, h http.Header, body []byte) (*http.Request, error) {
 	set := func(name, value string) { h[name] = []string{value} }
 	set("User-Agent", e.agent)
+	// Without this, a CSRF check such as Hono's takes a push with text or with no body for another site's form.
+	set("Sec-Fetch-Site", "same-origin")
 	for name, value := range e.sub.Headers {
 		h.Set(name, value)
 	}
@@ -167,7 +169,7 @@ type outcome struct {
 	reason string
 	// kind is the value of the metrics label "answer".
 	kind string
-	// pause is the response's Retry-After.
+	// pause is the response's Retry-After, unless a proxy may have set it.
 	pause time.Duration
 	// noResponse is set if there was no response, so the handler may still be running.
 	noResponse bool
@@ -236,7 +238,7 @@ func classify(res *http.Response, err error, now time.Time) outcome {
 		a.verdict = overloaded
 	}
 	a.fromProxy = fromProxy(res)
-	if a.verdict == overloaded {
+	if a.verdict == overloaded && !a.fromProxy {
 		a.pause = retryAfter(res.Header.Get("Retry-After"), now)
 	}
 	a.reason = fmt.Sprintf("HTTP %d", res.StatusCode)
@@ -250,10 +252,10 @@ func classify(res *http.Response, err error, now time.Time) outcome {
 }
 
 // fromProxy reports whether a response has a status with which proxies give up on a request, and no header that shows it to be deliberate.
-// Cloudflare puts Retry-After on its own errors, 520 to 524.
+// Retry-After shows that only for a 503: Cloudflare puts it on its own 502, 504 and 520 to 524.
 func fromProxy(res *http.Response) bool {
 	code := res.StatusCode
-	gaveUp := code >= 502 && code <= 504 && res.Header["Retry-After"] == nil || code >= 520 && code <= 524
+	gaveUp := code == 502 || code == 504 || code == 503 && res.Header["Retry-After"] == nil || code >= 520 && code <= 524
 	return gaveUp && res.Header[errorHeader] == nil && res.Header[wire.HeaderReject] == nil
 }
 

@@ -168,8 +168,10 @@ func TestJudge(t *testing.T) {
 		a := classify(&http.Response{StatusCode: status, Header: http.Header{"Retry-After": {"7"}}, Body: io.NopCloser(strings.NewReader("text"))}, nil, now)
 		want, pause := served, time.Duration(0)
 		switch status {
-		case 429, 502, 503, 504:
+		case 429, 503:
 			want, pause = overloaded, 7*time.Second
+		case 502, 504: // the header is a proxy's
+			want = overloaded
 		}
 		if a.verdict != want || a.pause != pause || (a.reason == "") != (status < 300) {
 			t.Errorf("%d is judged %+v", status, a)

@@ -44,6 +44,9 @@ func TestInitRoutes(t *testing.T) {
 				"HOST=127.0.0.1", "PORT="+port, "APP_URL=http://127.0.0.1:"+port, "NODE_ENV=production", "NUXT_TELEMETRY_DISABLED=1",
 				"TERCET_WEBHOOK_SECRET="+pushSecret, "WEBHOOK_SECRET=for another service")
 			p.run("tercet init --push", "PATH=../../node_modules/.bin:$PATH", c.build)
+			if name == "hono" {
+				p.run(`sed -i 's|^const app = .*|import { csrf } from "hono/csrf"; & app.use(csrf());|' server.js; grep -q csrf server.js`)
+			}
 			app := p.start("exec node " + c.entry)
 			p.await(app, "(?i)listening")
 			if out := p.run("tercet apply -f tercet.yaml --prune"); strings.Contains(out, "WARNING") {
