@@ -298,9 +298,9 @@ func ReadVercel(file, app, deployment, source string, warn func(string, ...any))
 	for _, ignored := range vercel.Ignored(data) {
 		warn("WARNING: %s: %s", file, ignored)
 	}
-	if line := vercel.CronsLine(data); line > 0 {
-		warn("WARNING: %s:%d: crons is ignored: Tercet does not call those paths. Publish to a topic with schedules: "+
-			"[{name: NAME, topic: TOPIC, cron: '0 5 * * *'}] in a manifest; see docs/schedules.md", file, line)
+	for _, timer := range vercel.Timers(data) {
+		warn("WARNING: %s:%d: %s is ignored: Tercet runs none of Vercel's schedules. Publish to a topic with schedules: "+
+			"[{name: NAME, topic: TOPIC, cron: '0 5 * * *'}] in a manifest; see docs/schedules.md", file, timer.Line, timer.Name)
 	}
 	project := os.DirFS(filepath.Dir(file))
 	consumers, err := vercel.Parse(data, project)

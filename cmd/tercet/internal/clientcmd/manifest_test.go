@@ -41,8 +41,9 @@ func (c terminal) request(method, path, body string) (int, string) {
 func application(t *testing.T) (subscription, vercel string) {
 	app := httptest.NewServer(http.NotFoundHandler())
 	t.Cleanup(app.Close)
-	file := clitest.File(t, `{"functions": {"api/q.ts": {"experimentalTriggers": [{"type": "queue/v2beta", "topic": "t", "maxDeliveries": 3}]}},
-		"crons": [{"path": "/api/cron", "schedule": "0 5 * * *"}]}`)
+	file := clitest.File(t, `{"functions": {"api/q.ts": {"experimentalTriggers": [{"type": "queue/v2beta", "topic": "t", "maxDeliveries": 3}]},
+		"api/s.ts": {"experimentalTriggers": [{"type": "schedule/v1beta"}]}}, "crons": [{"path": "/api/cron", "schedule": "0 5 * * *"}],
+		"schedules": {"cleanup": {"schedule": "0 * * * *", "function": "api/s"}}}`)
 	return "subscriptions:\n- topic: t\n  consumerGroup: g\n  url: " + app.URL + "\n", "vercel:\n- file: " + file + "\n  app: " + app.URL + "\n"
 }
 
@@ -60,7 +61,8 @@ func TestManifestSetsTopicsAndGroupsAndNeverDeletesThem(t *testing.T) {
 	c.apply(strings.Replace(manifest, "10/min", "0", 1), "", true, "1 changed", "rate: 10/m → -")
 	c.apply("source: shop\ntopics: []\ngroups: []\n", "--prune", true, "1 deleted")
 	_, vercel := application(t)
-	c.apply(vercel+"  rate: 100/10s\n  maxDeliveries: 9\n", "", true, "stdin:5: ", "whose trigger has its own", ":2: crons is ignored")
+	c.apply(vercel+"  rate: 100/10s\n  maxDeliveries: 9\n", "", true, "stdin:5: ", "whose trigger has its own",
+		":1: each schedule/v1beta trigger in functions is ignored", ":2: crons is ignored", ":3: schedules is ignored")
 	got := c.must("group", "show", "t", "poll", "-o", "json") + c.must("topic", "show", "t", "-o", "json") + c.must("subscription", "list", "-o", "json")
 	for _, want := range []string{`"maxDeliveries":4`, `["7"]`, `"retentionMaxSeconds":31622400`, `"rate":"10/s"`, `"maxDeliveries":3`} {
 		if !strings.Contains(got, want) {

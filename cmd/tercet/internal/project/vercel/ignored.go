@@ -59,22 +59,58 @@ func ignored(v any, at []string) (warnings []string) {
 	return warnings
 }
 
-// CronsLine returns the line at which a vercel.json lists cron jobs, or 0 if it has none.
-func CronsLine(data []byte) int {
+// scheduleTrigger begins the types of the triggers that Vercel's scheduler calls.
+const scheduleTrigger = "schedule/"
+
+// A Timer is an entry of a vercel.json that has Vercel run something on a schedule.
+type Timer struct {
+	// Name is "crons", "schedules", or a description of a trigger.
+	Name string
+	Line int
+}
+
+// Timers returns the timers of a vercel.json, in the file's order.
+func Timers(data []byte) (timers []Timer) {
 	decoder := json.NewDecoder(bytes.NewReader(data))
 	if start, _ := decoder.Token(); start != json.Delim('{') {
-		return 0
+		return nil
 	}
 	for decoder.More() {
 		key, err := decoder.Token()
-		offset := int(decoder.InputOffset())
+		line := userfile.LineAt(data, int(decoder.InputOffset()))
 		var value any
 		if err != nil || decoder.Decode(&value) != nil {
 			break
 		}
-		if jobs, _ := value.([]any); key == "crons" && len(jobs) > 0 {
-			return userfile.LineAt(data, offset)
+		name, _ := key.(string)
+		if (name == "crons" || name == "schedules") && len(members(value)) > 0 {
+			timers = append(timers, Timer{name, line})
+		} else if kind := findScheduleTrigger(value); kind != "" {
+			timers = append(timers, Timer{fmt.Sprintf("each %s trigger in %s", kind, name), line})
 		}
 	}
-	return 0
+	return timers
+}
+
+// findScheduleTrigger returns the type of a schedule trigger in v, or "".
+func findScheduleTrigger(v any) string {
+	object, _ := v.(map[string]any)
+	if kind, _ := object["type"].(string); strings.HasPrefix(kind, scheduleTrigger) {
+		return kind
+	}
+	for _, member := range members(v) {
+		if kind := findScheduleTrigger(member); kind != "" {
+			return kind
+		}
+	}
+	return ""
+}
+
+// members returns the values of a JSON array or object.
+func members(v any) []any {
+	if object, ok := v.(map[string]any); ok {
+		return slices.Collect(maps.Values(object))
+	}
+	array, _ := v.([]any)
+	return array
 }
