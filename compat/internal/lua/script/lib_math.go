@@ -14,7 +14,7 @@ var mathConstants = fields{"huge": lua.LNumber(math.Inf(1)), "pi": lua.LNumber(m
 
 var mathFunctions = functions{
 	"abs": unary(math.Abs), "ceil": unary(math.Ceil), "floor": unary(math.Floor), "sqrt": unary(math.Sqrt),
-	"exp": unary(math.Exp), "log": unary(math.Log), "log10": unary(log10), "pow": binary(math.Pow),
+	"exp": precise(unary(exp)), "log": precise(unary(log)), "log10": unary(log10), "pow": precise(binary(pow)),
 	"sin": unary(math.Sin), "cos": unary(math.Cos), "tan": unary(math.Tan),
 	"sinh": unary(math.Sinh), "cosh": unary(math.Cosh), "tanh": unary(math.Tanh),
 	"asin": unary(math.Asin), "acos": unary(math.Acos), "atan": unary(math.Atan), "atan2": binary(math.Atan2),
@@ -45,6 +45,14 @@ func unary(f func(float64) float64) func(call) int {
 
 func binary(f func(x, y float64) float64) func(call) int {
 	return func(c call) int { return c.result(lua.LNumber(f(c.numberArg(1), c.numberArg(2)))) }
+}
+
+// precise charges for a function of power.go.
+func precise(f func(call) int) func(call) int {
+	return func(c call) int {
+		c.work(powerWork)
+		return f(c)
+	}
 }
 
 // mathFMod charges for math.Mod's loop over the bits of the quotient.

@@ -20,7 +20,8 @@ var operators = map[string]func(call) int{
 	"fill":   opFill,
 	"same":   func(call) int { return 1 },
 	"all":    func(c call) int { return c.GetTop() },
-	"%":      opModulo,
+	"%":      opArithmetic("__mod", modulo),
+	"^":      precise(opArithmetic("__pow", pow)),
 	"==":     func(c call) int { return c.boolean(c.equal(c.Get(1), c.Get(2))) },
 	"~=":     func(c call) int { return c.boolean(!c.equal(c.Get(1), c.Get(2))) },
 	"<":      func(c call) int { return c.boolean(c.less(c.Get(1), c.Get(2))) },
@@ -217,21 +218,23 @@ var stringArithmetic = map[string]func(a, b float64) float64{
 	"__mul": func(a, b float64) float64 { return a * b },
 	"__div": func(a, b float64) float64 { return a / b },
 	"__mod": modulo,
-	"__pow": math.Pow,
+	"__pow": pow,
 	"__unm": func(a, _ float64) float64 { return -a },
 }
 
 // modulo is Lua's definition. The conversion prevents a fused multiply-add.
 func modulo(a, b float64) float64 { return a - float64(math.Floor(a/b)*b) }
 
-func opModulo(c call) int {
-	left := c.Get(1)
-	if t, ok := left.(*lua.LTable); ok {
-		if handler := c.GetMetaField(t, "__mod"); handler != lua.LNil {
-			return c.result(c.invoke(handler, left, c.Get(2)))
+func opArithmetic(event string, op func(a, b float64) float64) func(call) int {
+	return func(c call) int {
+		left := c.Get(1)
+		if t, ok := left.(*lua.LTable); ok {
+			if handler := c.GetMetaField(t, event); handler != lua.LNil {
+				return c.result(c.invoke(handler, left, c.Get(2)))
+			}
 		}
+		return c.calculate(event, op)
 	}
-	return c.calculate("__mod", modulo)
 }
 
 func arithmetic(event string, op func(a, b float64) float64) *lua.LFunction {

@@ -65,7 +65,7 @@ func (r *rewriter) expr(expr ast.Expr) ast.Expr {
 			return r.operator(e, e.Operator, e.Lhs, oneValue(e.Rhs))
 		}
 	case *ast.ArithmeticOpExpr:
-		if e.Lhs, e.Rhs = r.expr(e.Lhs), r.expr(e.Rhs); e.Operator == "%" {
+		if e.Lhs, e.Rhs = r.expr(e.Lhs), r.expr(e.Rhs); e.Operator == "%" || e.Operator == "^" {
 			return r.operator(e, e.Operator, e.Lhs, oneValue(e.Rhs))
 		}
 		r.folded(e)
