@@ -155,10 +155,10 @@ func TestProtectedMode(t *testing.T) {
 	afar(s).want("PING", "+PONG")
 
 	s, _ = start(t, Options{PrivateNetworks: true})
-	for _, ip := range []string{"10.0.0.7", "172.17.0.1", "::ffff:192.168.1.2", "fd00::7", "::1"} {
+	for _, ip := range []string{"10.0.0.7", "172.17.0.1", "::ffff:192.168.1.2", "fd00::7", "::1", "100.96.1.7"} {
 		from(s, ip).want("PING", "+PONG")
 	}
-	for _, ip := range []string{"192.0.2.7", "172.32.0.1", "2001:db8::7"} {
+	for _, ip := range []string{"192.0.2.7", "172.32.0.1", "100.128.0.1", "2001:db8::7"} {
 		from(s, ip).closed(strings.TrimSuffix(errPublic, "\r\n") + "|")
 	}
 }

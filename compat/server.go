@@ -33,6 +33,7 @@ import (
 	"tercet.dev/tercet/engine/kv/keyread"
 	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/internal/sys/privatenet"
 	"tercet.dev/tercet/internal/sys/sockbuf"
 	"tercet.dev/tercet/internal/sys/tlsbatch"
 	"tercet.dev/tercet/raft"
@@ -68,7 +69,7 @@ type Options struct {
 	UsersFrom string
 	// Insecure accepts remote clients even if the default user needs no password.
 	Insecure bool
-	// PrivateNetworks is Insecure for clients with private addresses only (RFC 1918 and RFC 4193).
+	// PrivateNetworks is Insecure for clients with private addresses only (RFC 1918, RFC 4193 and RFC 6598).
 	PrivateNetworks bool
 	// TLS, if set, is required on every connection. ClientCertificates says that it requires a client certificate.
 	TLS                *tls.Config
@@ -416,7 +417,7 @@ func (s *Server) protected(nc net.Conn) bool {
 		return false
 	}
 	addr, ok := nc.RemoteAddr().(*net.TCPAddr)
-	trusted := ok && (addr.IP.IsLoopback() || s.opts.PrivateNetworks && addr.IP.IsPrivate())
+	trusted := ok && (addr.IP.IsLoopback() || s.opts.PrivateNetworks && privatenet.Contains(addr.AddrPort().Addr()))
 	return !trusted
 }
 

@@ -59,6 +59,9 @@ func testDropIn(t *testing.T) {
 			let c = await new ValkeyContainer(process.argv[1]).withPassword("a b").start();
 			console.log((await c.exec(["valkey-cli", "-a", "a b", "ECHO", "admitted"])).output, (await c.exec(["valkey-cli", "PING"])).output);
 			await c.stop();
+			c = await new ValkeyContainer(process.argv[1]).withUsername("app").withPassword("secret").start();
+			console.log("logged in as", require("child_process").execFileSync("valkey-cli", ["-u", c.getConnectionUrl(), "ACL", "WHOAMI"]).toString());
+			await c.stop();
 			c = await new ValkeyContainer(process.argv[1]).withPersistence(process.argv[2]).start();
 			console.log(require("child_process").execFileSync("valkey-cli", ["-u", c.getConnectionUrl(), "ECHO", "from the host"]).toString());
 			await c.stop();
@@ -66,7 +69,7 @@ func testDropIn(t *testing.T) {
 		command(t, "install -d -m 700", inSandbox("persistence"))
 		out := command(t, "env -C test/deploy/testcontainers TESTCONTAINERS_RYUK_DISABLED=true TESTCONTAINERS_HOST_OVERRIDE=127.0.0.1 node -e",
 			script, dropIn, inSandbox("persistence"))
-		wantText(t, out, "admitted", "NOAUTH", "from the host")
+		wantText(t, out, "admitted", "NOAUTH", "logged in as app", "from the host")
 	})
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -39,7 +40,7 @@ func (a *app) dropInCommand() *cobra.Command {
 accepts clients with loopback and private addresses. HTTP (port 7300) needs a token, which the CLI in this
 container finds by itself. It stays on loopback unless you set TERCET_HTTP=0.0.0.0:7300.
 
-It obeys requirepass, port, bind, dir, include, loglevel and notify-keyspace-events, as options or in a
+It obeys requirepass, user, port, bind, dir, include, loglevel and notify-keyspace-events, as options or in a
 configuration file. Directives for persistence, eviction and tuning have no effect. The settings of
 "tercet server" come from the environment.`
 	cmd.Example = cli.Examples(`
@@ -111,6 +112,9 @@ func (o *dropInOptions) adoptPassword() error {
 	switch {
 	case acl != "" && password != "":
 		return errors.New("--requirepass and TERCET_VALKEY_ACL exclude each other: put the password into the ACL file")
+	case o.given.Users != nil && password == "":
+		return errors.New("the directive user needs requirepass, for the user default\n" +
+			"hint: add --requirepass PASSWORD; or put all users into an ACL file, and set TERCET_VALKEY_ACL to its path")
 	case acl != "":
 	case password != "" || o.Insecure:
 		o.Valkey.Password = &password
@@ -130,6 +134,19 @@ func (o *dropInOptions) adoptPassword() error {
 		o.warnings = append(o.warnings, "TERCET_INSECURE opens HTTP to everyone, which bypasses the password; remove it unless you need that")
 	}
 	return nil
+}
+
+// writeUsers gives the node the users of the directives as an ACL file. They are not stored, so a user ends with its directive.
+func (o *dropInOptions) writeUsers(data string) error {
+	if o.given.Users == nil {
+		return nil
+	}
+	o.Valkey.ACL = filepath.Join(data, "user-directives.acl")
+	users := o.given.ACL()
+	if found, _ := os.ReadFile(o.Valkey.ACL); string(found) == users { // a full disk must not prevent a restart
+		return nil
+	}
+	return os.WriteFile(o.Valkey.ACL, []byte(users), 0o600)
 }
 
 // httpAuthenticates reports whether the user has configured tokens, an issuer or mandatory client certificates.
@@ -163,7 +180,7 @@ func (o *dropInOptions) openVolume(data string) (*containernode.File, error) {
 	volume.WarnOfLoss()
 	err = volume.Open(o.files())
 	if err == nil {
-		err = o.flags.Set("data", volume.Data)
+		err = errors.Join(o.flags.Set("data", volume.Data), o.writeUsers(volume.Data))
 	}
 	if err != nil {
 		return nil, err

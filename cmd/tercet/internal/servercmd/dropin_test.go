@@ -32,6 +32,8 @@ func TestDropInOpensOnlyWhatWasAskedFor(t *testing.T) {
 		{args: password, want: "password " + guarded + " flush"},
 		{want: "passwordless private " + guarded + " flush warns"},
 		{args: "--protected-mode yes", want: "passwordless " + guarded + " flush warns"},
+		{args: password + " --user app on >q", want: "password " + guarded + " flush"},
+		{args: "--user app on >q", want: "refused"},
 		{args: "--requirepass", want: "refused"},
 		{env: "REDIS_PASSWORD=p", want: "refused"},
 		{env: "REDIS_PASSWORD=p", args: password, want: "password " + guarded + " flush"},

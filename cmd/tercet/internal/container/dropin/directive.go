@@ -15,7 +15,7 @@ import (
 )
 
 // obeyed lists the cases of parser.obey.
-var obeyed = []string{"requirepass", "port", "bind", "dir", "loglevel", "include", keyevent.Parameter}
+var obeyed = []string{"requirepass", "user", "port", "bind", "dir", "loglevel", "include", keyevent.Parameter}
 
 var logLevels = map[string]string{"debug": "debug", "verbose": "info", "notice": "info", "warning": "warn", "nothing": "error"}
 
@@ -24,7 +24,7 @@ func (p *parser) apply(d directive) {
 	switch r, known := table[d.name]; {
 	case d.file != "" && slices.Contains(obeyed, d.name) && len(d.values) == 0:
 		err = errors.New(`want a value; write "" for an empty one`)
-	case d.file != "" && len(d.values) > 1 && slices.ContainsFunc(d.values[1:], func(v string) bool { return strings.HasPrefix(v, "#") }) && r.refused == "":
+	case d.file != "" && d.name != "user" && len(d.values) > 1 && slices.ContainsFunc(d.values[1:], func(v string) bool { return strings.HasPrefix(v, "#") }) && r.refused == "":
 		err = errors.New("a comment needs its own line; quote a value that has spaces")
 	case known:
 		err = p.ignore(d, r)
@@ -64,6 +64,8 @@ func (p *parser) obey(d directive) error {
 			return errors.New(`want one value; quote a password that has spaces: "two words"`)
 		}
 		p.Password, p.PasswordAt = value, d.label()
+	case "user":
+		return p.user(d)
 	case "port":
 		if port, err := strconv.ParseUint(value, 10, 16); err != nil || port == 0 {
 			return errors.New("want a number from 1 to 65535")

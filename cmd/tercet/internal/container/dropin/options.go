@@ -19,6 +19,8 @@ type Options struct {
 	Password, Port, Dir string
 	// PasswordAt is where Password is set, even if it is empty.
 	PasswordAt string
+	// Users has a line of an ACL file for each directive user.
+	Users []string
 	// DirAt is where Dir is set.
 	DirAt string
 	// Bind has the hosts to listen on. A leading - marks one that may be unavailable.

@@ -78,7 +78,7 @@ var table = expand(map[row]string{
 	{refused: oneNode, harmless: "no one"}:                        `replicaof slaveof`,
 	{refused: oneNode, harmless: "no"}:                            `cluster-enabled`,
 	{refused: oneNode, harmless: "0"}:                             `min-replicas-to-write min-slaves-to-write`,
-	{refused: usersHint}:                                          `user aclfile`,
+	{refused: usersHint}:                                          `aclfile`,
 	{refused: usersHint, harmless: "resetchannels"}:               `acl-pubsub-default`,
 	{refused: tlsHint, harmless: "0"}:                             `tls-port`,
 	{refused: "clients must use TCP"}:                             `unixsocket`,
