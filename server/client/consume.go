@@ -62,7 +62,7 @@ type ConsumeOptions struct {
 	// message would expire first.
 	MaxRetryDelay time.Duration
 	// ShutdownTimeout is how long running handlers may continue after the context of Consume ends, before their own contexts are
-	// cancelled. The default is 30 seconds; a negative value cancels them at once.
+	// cancelled. The default is 15 seconds; a negative value cancels them at once.
 	ShutdownTimeout time.Duration
 	// Logger receives handler errors and the failures that Consume recovers from. The default is [slog.Default].
 	Logger *slog.Logger

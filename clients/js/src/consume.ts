@@ -21,7 +21,7 @@ export async function consume<T>(
   handler: (payload: T, context: Context) => unknown,
   options: ConsumeOptions = {},
 ): Promise<void> {
-  const { concurrency = 1, shutdownTimeoutSeconds = 30, signal } = options;
+  const { concurrency = 1, shutdownTimeoutSeconds = 15, signal } = options;
   if (!group || typeof handler !== "function") throw new TypeError("consume needs a topic, a group and a handler");
   checkOptions(options);
   const run = (body: Buffer, _: string, context: Context): unknown => handler(fromJSON(body) as T, context);

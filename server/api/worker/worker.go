@@ -21,8 +21,9 @@ import (
 )
 
 const (
-	// ShutdownTimeoutDefault is the usual Worker.ShutdownTimeout.
-	ShutdownTimeoutDefault = 30 * time.Second
+	// ShutdownTimeoutDefault is the usual Worker.ShutdownTimeout. The rest of Kubernetes' 30 s is for the cancelled handlers
+	// to end, and for the release of their messages.
+	ShutdownTimeoutDefault = 15 * time.Second
 	// pollWait is the length of a long poll.
 	pollWait = 20 * time.Second
 	// pollInterval is the minimum time between two receives that return no messages.

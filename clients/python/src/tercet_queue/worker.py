@@ -34,7 +34,7 @@ POLL_END_SECONDS = 5  # for a node to end an interrupted poll
 def run(
     *,
     concurrency: int | None = None,
-    shutdown_timeout: float = 30,
+    shutdown_timeout: float = 15,
     health_port: int | None = None,
     cleanup: Callable[[], object] = lambda: None,
     outbox: object = None,
