@@ -9,7 +9,8 @@ import pytest
 from pydantic import BaseModel, Field, Json, SecretStr, computed_field
 from pydantic.alias_generators import to_camel
 
-from tercet_queue import Topic, send
+from tercet_queue import Topic, send, subscribe
+from tercet_queue.handler import handlers
 from tercet_queue.testing import run_handler
 
 
@@ -19,6 +20,10 @@ class Written(BaseModel):
 
 class Read(BaseModel):
     user: int | None = Field(None, validation_alias="userId")
+
+
+class Aliased(BaseModel):
+    user: int | None = Field(None, alias="userId")
 
 
 class Camel(BaseModel, alias_generator=to_camel, extra="forbid"):
@@ -94,5 +99,24 @@ def test_the_hour_that_daylight_saving_time_repeats():
     assert Topic("t", list[Event]).send([Event(at)])
 
 
-def test_an_untyped_send_keeps_its_encoding():
-    assert [send("t", v) for v in ("a", Written(user=1))] == ["a", '{"userId":1}']
+def test_an_untyped_send_keeps_text_and_the_aliases_that_a_model_reads():
+    sent = [send("t", value) for value in ("a", Aliased(userId=1))]
+    assert sent == ["a", '{"userId":1}']
+
+
+@pytest.mark.parametrize(
+    "kind, value",
+    [
+        (Written, Written(user=1)),
+        (Read, Read(userId=1)),
+        (Aliased, Aliased(userId=1)),
+        (dict[str, list[Written]], {"a": [Written(user=1)]}),
+        (tuple[Aliased, Written], (Aliased(userId=1), Written(user=2))),
+    ],
+)
+def test_an_untyped_send_keeps_aliased_values(node, kind, value):
+    @subscribe(topic="t", consumer_group="g")
+    def handle(payload: kind): ...
+
+    send("t", value)
+    assert handlers["t", "g"].parse(node.requests[0].content) == value

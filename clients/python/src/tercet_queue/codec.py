@@ -1,7 +1,9 @@
 """Converts a topic's payloads to JSON and back."""
 
 import dataclasses
+from collections.abc import Set
 from datetime import datetime
+from functools import lru_cache
 from typing import Any
 
 from pydantic import VERSION, BaseModel, TypeAdapter
@@ -11,7 +13,7 @@ from pydantic_core import from_json
 class Codec:
     def __init__(self, payload_type: Any) -> None:
         if tuple(map(int, VERSION.split(".")[:2])) < (2, 11):
-            raise ImportError(f"Topic needs Pydantic 2.11 or later, not {VERSION}")
+            raise ImportError(f"Tercet needs Pydantic 2.11 or later, not {VERSION}")
         self.adapter: TypeAdapter[Any] = TypeAdapter(payload_type)
         self.by_alias: bool | None = None  # known once forward references are resolved
 
@@ -31,6 +33,21 @@ class Codec:
 
     def decode(self, body: bytes) -> Any:
         return self.adapter.validate_json(body, by_alias=True, by_name=True)
+
+
+def keeps_aliases(value: object) -> bool:
+    """Report whether each model in an untyped payload reads what its aliases write."""
+    if value is None or isinstance(value, (str, int, float)):
+        return True
+    if not _class_keeps_aliases(type(value)):
+        return False
+    members = value if isinstance(value, Set) else _members(value).values()
+    return all(map(keeps_aliases, members))
+
+
+@lru_cache(maxsize=1024)
+def _class_keeps_aliases(kind: type) -> bool:
+    return _reads_its_aliases(getattr(kind, "__pydantic_core_schema__", None))
 
 
 def _reads_its_aliases(schema: object) -> bool:

@@ -9,7 +9,6 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Literal, TypeVar, get_args, get_origin, get_type_hints
 
-from pydantic import TypeAdapter
 from vercel import queue as sdk
 
 from . import hooks
@@ -96,7 +95,7 @@ def on_loop(loop: asyncio.AbstractEventLoop) -> RunAsync:
 def _parser(hint: Any) -> Callable[[bytes], object]:
     if hint is bytes:
         return bytes
-    return bytes.decode if hint is str else TypeAdapter(hint).validate_json
+    return bytes.decode if hint is str else Codec(hint).decode
 
 
 handlers: dict[tuple[str, str], Handler] = {}

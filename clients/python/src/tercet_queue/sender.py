@@ -4,6 +4,7 @@ from pydantic_core import to_json
 from typing_extensions import Unpack
 
 from . import backend, hooks
+from .codec import keeps_aliases
 from .outgoing import JSON, Outgoing, SendOptions
 
 
@@ -31,4 +32,4 @@ def encode(payload: object) -> tuple[bytes, bytes]:
         return bytes(payload), b"application/octet-stream"
     if isinstance(payload, str):
         return payload.encode(), b"text/plain; charset=utf-8"
-    return to_json(payload), JSON
+    return to_json(payload, by_alias=keeps_aliases(payload)), JSON
