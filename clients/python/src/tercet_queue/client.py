@@ -16,6 +16,7 @@ import httpx2
 
 from .flight import CHUNK_BYTES, Events, Flight, response_of
 from .nodes import Node, Nodes
+from .proxy import proxy_for
 from .threads import Threads
 
 FIRST_ATTEMPT = "tercet-first-attempt"
@@ -43,6 +44,13 @@ NODE_REFUSALS = {"unauthorized", "misdirected_host", "not_found", "unknown_regio
 UNEXPLAINED = {"", "outcome_unknown", "intake_closed"}
 # The errors of the network, and of a response that cannot be parsed.
 NODE_FAILURES = (httpx2.HTTPError, OSError, ValueError, LookupError, TypeError)
+# These come before a request is sent. A ProxyError is the refusal of a tunnel.
+UNSENT = (
+    httpx2.ConnectError,
+    httpx2.ConnectTimeout,
+    httpx2.PoolTimeout,
+    httpx2.ProxyError,
+)
 
 T = TypeVar("T")
 log = logging.getLogger("tercet")
@@ -109,10 +117,25 @@ class Client:
             "verify": verify,
             "trust_env": False,
         }
-        self.http = httpx2.Client(timeout=UNCOPIED_TIMEOUT_SECONDS, **self.options)
+        self.proxies = {url: proxy_for(url) for url in urls}
+        self.http = self.connect()
         # Unlike a Client, a transport does not log each request.
-        probes = httpx2.HTTPTransport(verify=verify, trust_env=False)
-        self.nodes = Nodes(urls, partial(_probe, probes), Threads().start)
+        probes = {url: self._transport(url) for url in urls}
+        self.nodes = Nodes(urls, lambda url: _probe(probes[url], url), Threads().start)
+
+    def connect(self, **pool: Any) -> httpx2.Client:
+        """Return an HTTP client with connections of its own."""
+        proxied = (url for url, proxy in self.proxies.items() if proxy)
+        return httpx2.Client(
+            timeout=UNCOPIED_TIMEOUT_SECONDS,
+            mounts={url: self._transport(url, **pool) for url in proxied},
+            **self.options,
+            **pool,
+        )
+
+    def _transport(self, url: str, **pool: Any) -> httpx2.HTTPTransport:
+        verify, proxy = self.options["verify"], self.proxies[url]
+        return httpx2.HTTPTransport(verify=verify, trust_env=False, proxy=proxy, **pool)
 
     def request(
         self,
@@ -158,6 +181,7 @@ class Client:
             )
             if untraced:
                 names = {name.lower() for name, _ in built.headers.raw}
+                names.add(b"proxy-authorization")  # which the transport adds
                 built.extensions["trace"] = partial(_keep_only_headers, names)
             return self.http.send(built)
 
@@ -291,8 +315,7 @@ def _may_differ_elsewhere(error: TercetError) -> bool:
 def _explain(url: str, cause: Exception) -> TercetError:
     if not isinstance(cause, httpx2.HTTPStatusError):
         error = TercetError(f"{url}: {type(cause).__name__}: {cause}")
-        unsent = (httpx2.ConnectError, httpx2.ConnectTimeout, httpx2.PoolTimeout)
-        error.outcome_unknown = not isinstance(cause, unsent)
+        error.outcome_unknown = not isinstance(cause, UNSENT)
         return error
     status = cause.response.status_code
     try:

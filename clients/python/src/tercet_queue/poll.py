@@ -94,7 +94,7 @@ class Poller:
 class _Connection:
     def __init__(self) -> None:
         limits = httpx2.Limits(max_connections=1)
-        self.http = httpx2.Client(limits=limits, **client().options)
+        self.http = client().connect(limits=limits)
         self.socket: socket.socket | None = None
         self.waiting_since: float | None = None
         self.ended = False
