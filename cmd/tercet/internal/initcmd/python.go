@@ -23,8 +23,11 @@ func planPython(dir project, m mode) (*scaffold, error) {
 	}
 	s := newScaffold(dir, p.name)
 	if !p.hasPackage() {
-		if s.Next = p.installSteps(); s.Next != nil && p.tool == "" {
-			s.Edits = append(s.Edits, "Add "+pythonSDK+" to the project's dependencies.")
+		if missing := p.missingRequirements(); len(missing) > 0 {
+			s.Next = []string{p.installCommand(missing)}
+			if p.tool == "" {
+				s.Edits = append(s.Edits, "Add to the project's dependencies: "+strings.Join(missing, " "))
+			}
 		}
 		s.addLibrary(p.packageDir, clientcopy.Python())
 	}

@@ -1,6 +1,7 @@
 package initcmd
 
 import (
+	"os"
 	"strings"
 	"testing"
 
@@ -17,14 +18,15 @@ func TestPythonProjects(t *testing.T) {
 	}{
 		"requirements": {
 			"--worker", files{"requirements.txt": "# vercel-queue[typed]\n", "package.json": "{}"},
-			files{"queue_worker.py": "\nimport queue_handlers", "tercet_queue/__init__.py": "send"}, "pip install 'vercel-queue[typed]>=0.10'",
+			files{"queue_worker.py": "\nimport queue_handlers", "tercet_queue/__init__.py": "send"},
+			"pip install 'vercel-queue>=0.10,<1' 'httpx2>=2,<3' 'pydantic>=2.11,<3'",
 		},
 		"installed": {
-			"--worker", files{"requirements.txt": clitest.UTF16("pydantic==2.14.4\r\nvercel_queue==0.10.0\r\n")}, nil,
+			"--worker", files{"requirements.txt": clitest.UTF16("httpx2==2.18.4\r\npydantic==2.14.4\r\nvercel_queue==0.10.0\r\n")}, nil,
 			":\n\n  cd DIR\n  tercet dev -- python -m queue_worker\n",
 		},
 		"old SDK":     {"--worker", files{"requirements.txt": "vercel-queue[typed]==0.8.0"}, nil, "pip install"},
-		"no Pydantic": {"--worker", files{"pyproject.toml": `vercel-queue = "^0.10"`, "poetry.lock": ""}, nil, "poetry add"},
+		"no Pydantic": {"--worker", files{"pyproject.toml": `vercel-queue = "^0.10"`, "poetry.lock": ""}, nil, "poetry add 'httpx2>=2,<3' 'pydantic>=2.11,<3'\n"},
 		"package": {
 			"--worker", files{"pyproject.toml": named, "src/my_shop/__init__.py": "", "uv.lock": ""},
 			files{"src/my_shop/queue_worker.py": "from . import queue_handlers", "tercet.yaml": `"My-Shop"`},
@@ -61,5 +63,17 @@ func TestPythonPushNeedsAFramework(t *testing.T) {
 	dir := writeFiles(t, t.TempDir(), files{"requirements.txt": "flask\ndjango-environ\n"})
 	if code, _, stderr := run(dir, "--push"); code == 0 || !strings.Contains(stderr, "FastAPI or Django") || (project{dir}).has("tercet_queue") {
 		t.Errorf("exit %d: %s", code, stderr)
+	}
+}
+
+func TestPythonRequirementsAreThoseOfThePackage(t *testing.T) {
+	project, err := os.ReadFile("../../../../clients/python/pyproject.toml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, requirement := range pythonRequirements {
+		if !strings.Contains(string(project), `"`+requirement+`"`) {
+			t.Errorf("the package does not require %s", requirement)
+		}
 	}
 }

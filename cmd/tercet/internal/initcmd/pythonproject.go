@@ -6,13 +6,14 @@ import (
 	"os"
 	"path"
 	"regexp"
+	"slices"
 	"strings"
 
 	"tercet.dev/tercet/internal/input/shell"
 )
 
-// pythonSDK provides the handlers' types, and brings HTTPX2 and Pydantic.
-const pythonSDK = "vercel-queue[typed]>=0.10"
+// pythonRequirements are those of the client's package, whose copy imports them. Pydantic brings the others.
+var pythonRequirements = []string{"vercel-queue>=0.10,<1", "httpx2>=2,<3", "pydantic>=2.11,<3"}
 
 // A pythonProject is what the text of a project's files says about it.
 type pythonProject struct {
@@ -72,17 +73,25 @@ func (p *pythonProject) hasPackage() bool {
 	return p.requires(`tercet-queue`) || firstGroup(`(tercet_queue)(?:-\S+\.whl| *@)`, p.dependencies) != ""
 }
 
-// installSteps returns the command that installs the SDK, unless the project has a recent one with Pydantic.
-func (p *pythonProject) installSteps() []string {
+// missingRequirements returns those that the project does not list, or lists with an SDK that is too old.
+func (p *pythonProject) missingRequirements() []string {
 	sdk := firstGroup(`(?i)(vercel[-_]queue[^,\n]*)`, p.dependencies)
 	old := regexp.MustCompile(`[^.\d]0\.\d\b`).MatchString(sdk)
-	switch {
-	case sdk != "" && !old && (strings.Contains(p.dependencies, "typed") || p.requires("(pydantic|fastapi)")):
-		return nil
-	case p.tool != "":
-		return []string{shell.Line(p.tool, "add", pythonSDK)}
+	return slices.DeleteFunc(slices.Clone(pythonRequirements), func(requirement string) bool {
+		name, _, _ := strings.Cut(requirement, ">")
+		if name == "vercel-queue" {
+			return sdk != "" && !old
+		}
+		return p.requires(name)
+	})
+}
+
+// installCommand returns the command that installs requirements.
+func (p *pythonProject) installCommand(requirements []string) string {
+	if p.tool != "" {
+		return shell.Line(append([]string{p.tool, "add"}, requirements...)...)
 	}
-	return []string{shell.Line("pip", "install", pythonSDK)}
+	return shell.Line(append([]string{"pip", "install"}, requirements...)...)
 }
 
 // command runs a program in the project's environment.
