@@ -65,7 +65,7 @@ function call<T>(request: ApiRequest, parse: (body: Buffer, reply: Reply) => T):
   return retry(RETRY_SECONDS, (attempts) => sendLimit.run((since) => {
     const deadline = attempts.deadline(since);
     return post(repeatable ? { ...request, repeatable, deadline } : request, parse);
-  }));
+  }, attempts));
 }
 
 // An ID may come from the application's user, and ".." would turn a cancellation into the deletion of the topic.

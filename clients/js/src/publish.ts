@@ -6,7 +6,7 @@ import { Batches, mayPassInPart } from "./batches.js";
 import { FIRST_ATTEMPT, post, TercetError } from "./client.js";
 import { isRetried, TOTAL } from "./codes.js";
 import { BATCH_TYPE, writeFrames } from "./frames.js";
-import { NotSentError, sendLimit } from "./limit.js";
+import { sendLimit } from "./limit.js";
 import { GENERATED_PREFIX, IDEMPOTENCY_KEY, REQUEST_HEADERS } from "./outgoing.js";
 import type { Outgoing } from "./outgoing.js";
 import { retry, RETRY_SECONDS } from "./retry.js";
@@ -31,9 +31,8 @@ export type Pending = {
  */
 export async function publish(path: string, messages: Pending[], ordered: boolean): Promise<void> {
   const batches = new Batches(messages);
-  const again = (error: TercetError): boolean => error.retryable && !(error instanceof NotSentError);
   try {
-    while (!batches.done) await retry(RETRY_SECONDS, (attempts) => storeNext(path, batches, ordered, attempts), again);
+    while (!batches.done) await retry(RETRY_SECONDS, (attempts) => storeNext(path, batches, ordered, attempts));
   } catch (error) {
     fail(batches.takeAll(), error);
   }
@@ -63,7 +62,7 @@ async function storeNext(path: string, batches: Batches<Pending>, ordered: boole
 
 async function attempt(path: string, batch: Pending[], attempts: Attempts): Promise<(Sent | TercetError)[]> {
   try {
-    return await sendLimit.run((since) => request(path, batch, attempts.deadline(since)));
+    return await sendLimit.run((since) => request(path, batch, attempts.deadline(since)), attempts);
   } catch (error) {
     if (!(error instanceof TercetError)) throw error;
     for (const pending of batch) pending.uncertain ||= error.outcome === "unknown";

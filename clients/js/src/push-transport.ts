@@ -5,7 +5,6 @@ import { FIRST_ATTEMPT, origins, poll, post, TercetError } from "./client.js";
 import type { ApiRequest } from "./client.js";
 import { defaultURL, nodeURLs, splitURLs, token } from "./config.js";
 import { leaseLimit, sendLimit } from "./limit.js";
-import { within } from "./handler.js";
 import { exchange } from "./http.js";
 import type { Exchange, Reply } from "./http.js";
 import { nodesOf } from "./nodes.js";
@@ -91,15 +90,11 @@ export async function fetchFromAnyNode(
 
   async function fetchOnce(attempts: Attempts): Promise<Reply> {
     const headers = { [FIRST_ATTEMPT]: isSend && !attempts.uncertain ? true : undefined };
-    let pending!: Promise<Reply>;
+    const send = (since: number): Promise<Reply> => attempt({ nodes, method, path, headers, rawHeaders, body }, attempts.deadline(since));
     untried--;
     try {
       // A request that hangs behind a load balancer gives up its place, so that others reach the healthy nodes.
-      await (isSend ? sendLimit : leaseLimit).run((since) => {
-        pending = attempt({ nodes, method, path, headers, rawHeaders, body }, attempts.deadline(since));
-        return within(5, pending);
-      });
-      return await pending;
+      return await (isSend ? sendLimit : leaseLimit).run(send, attempts, 5);
     } catch (error) {
       if (error instanceof TercetError && error.outcome === "unknown") uncertain = error;
       throw error;

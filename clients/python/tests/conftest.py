@@ -3,7 +3,7 @@ from unittest.mock import patch
 import httpx2
 import pytest
 
-from tercet_queue import frames, publish, set_hooks
+from tercet_queue import backend, frames, publish, set_hooks
 from tercet_queue.client import client
 from tercet_queue.handler import handlers
 from tercet_queue.outage import Outage
@@ -53,7 +53,8 @@ def node(monkeypatch):
     monkeypatch.setattr(client(), "http", http)
     monkeypatch.setattr(client().nodes, "start", lambda task: False)  # so no ticker
     outage = Outage()
-    monkeypatch.setattr(publish, "outage", lambda: outage)
+    for module in backend, publish:
+        monkeypatch.setattr(module, "outage", lambda: outage)
     monkeypatch.setattr("time.monotonic", lambda: clock[-1])
     monkeypatch.setattr("time.sleep", lambda seconds: clock.append(clock[-1] + seconds))
     with patch.dict(handlers):

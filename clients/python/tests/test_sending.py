@@ -1,14 +1,17 @@
+import asyncio
 import random
+import threading
 import time
-from contextlib import nullcontext
 from datetime import datetime, timedelta, timezone
 from typing import Any
+from unittest.mock import Mock
 
 import httpx2
 import pytest
 
 from tercet_queue import BatchError, BatchItem, Status, TercetError, Topic, publish
 from tercet_queue.batcher import batcher
+from tercet_queue.client import Backoff
 from tercet_queue.outgoing import JSON, Outgoing
 
 topic = Topic("t", Any)
@@ -75,9 +78,48 @@ def test_a_queue_that_is_served_slowly_leaves_time_for_retries(node):
 
 
 def test_waiting_for_a_connection_leaves_time_for_a_retry(node, monkeypatch):
-    monkeypatch.setattr(publish, "_connections", lambda: nullcontext(time.sleep(20)))
+    slow = Mock(acquire=lambda timeout: time.sleep(20) or True)
+    monkeypatch.setattr(publish, "_connections", lambda: slow)
     node.script(node.refuse(429, "no_leader"))
     assert topic.send(1) == "1"
+
+
+@pytest.mark.parametrize("other_topic", ["t", "other"])
+@pytest.mark.parametrize(
+    "send", [topic.send, lambda n: asyncio.run(topic.send_async(n))]
+)
+def test_a_retry_does_not_queue_past_its_deadline(node, monkeypatch, send, other_topic):
+    """It waits for its topic's request, or for the only connection."""
+    connections = threading.Semaphore(1)
+    monkeypatch.setattr(publish, "_connections", lambda: connections)
+    held, ended, later = threading.Event(), threading.Event(), []
+    slept = time.monotonic  # an event loop needs a clock that also advances by itself
+    monkeypatch.setattr("time.monotonic", lambda: slept() + time.perf_counter())
+
+    def intercept(request):
+        if request.content == b"2":
+            held.set()
+            return ended.wait(10) and None
+        if held.is_set():
+            return None
+        time.sleep(14.5)
+        return node.refuse(503, "no_leader")
+
+    class Overtaken(Backoff):
+        def after(self, error, began):
+            if not later:
+                message = Outgoing(other_topic, b"2", JSON, {}, {})
+                later.append(batcher().submit(message, may_block=False))
+                held.wait()
+            return super().after(error, began)
+
+    node.intercept = intercept
+    monkeypatch.setattr("tercet_queue.backend.Backoff", Overtaken)
+    with pytest.raises(TercetError) as raised:
+        send(1)
+    assert (raised.value.code, raised.value.outcome_unknown) == ("no_leader", False)
+    ended.set()
+    assert [later[0].result()] == node.stored == ["2"]
 
 
 def test_limits_of_a_batch(node):

@@ -6,7 +6,7 @@ const client = require('./client.js');
 // Runs one handler for a topic that is given by its name. `runWorker` runs several.
 /** Runs until `options.signal` is aborted. It outlasts outages, and throws for a wrong token, name or setting. */
 async function consume(topic, group, handler, options = {}) {
-    const { concurrency = 1, shutdownTimeoutSeconds = 30, signal } = options;
+    const { concurrency = 1, shutdownTimeoutSeconds = 15, signal } = options;
     if (!group || typeof handler !== "function")
         throw new TypeError("consume needs a topic, a group and a handler");
     client.checkOptions(options);

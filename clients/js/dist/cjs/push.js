@@ -170,15 +170,11 @@ async function fetchFromAnyNode(path, init, seconds = client.RETRY_SECONDS, obse
     let untried = nodes.urls.length;
     async function fetchOnce(attempts) {
         const headers = { [client.FIRST_ATTEMPT]: isSend && !attempts.uncertain ? true : undefined };
-        let pending;
+        const send = (since) => attempt({ nodes, method, path, headers, rawHeaders, body }, attempts.deadline(since));
         untried--;
         try {
             // A request that hangs behind a load balancer gives up its place, so that others reach the healthy nodes.
-            await (isSend ? client.sendLimit : client.leaseLimit).run((since) => {
-                pending = attempt({ nodes, method, path, headers, rawHeaders, body }, attempts.deadline(since));
-                return client.within(5, pending);
-            });
-            return await pending;
+            return await (isSend ? client.sendLimit : client.leaseLimit).run(send, attempts, 5);
         }
         catch (error) {
             if (error instanceof client.TercetError && error.outcome === "unknown")

@@ -1187,12 +1187,17 @@ function chooseRetry({ options }, { metadata }, error) {
 // The retry loop of every call: sends, the push helper's requests, and the changes of leases and delayed messages.
 /** How long a call of the application keeps trying. */
 const RETRY_SECONDS = 15;
+/** A request has waited for as long as its call may take, and all requests before it have failed. */
+class NotSentError extends TercetError {
+    outcome = "none";
+}
 /** What the attempts of one call share. */
 class Attempts {
     /** Set once an attempt may have had an effect. */
     uncertain = false;
-    seconds;
+    /** The deadline, once it is set. */
     end;
+    seconds;
     constructor(seconds) {
         this.seconds = seconds;
     }
@@ -1206,6 +1211,7 @@ class Attempts {
 async function retry(seconds, attempt, again = (error) => error.retryable) {
     const attempts = new Attempts(seconds);
     const began = performance.now();
+    let last;
     for (let failures = 0;; failures++) {
         try {
             return await attempt(attempts);
@@ -1213,6 +1219,9 @@ async function retry(seconds, attempt, again = (error) => error.retryable) {
         catch (error) {
             if (!(error instanceof TercetError))
                 throw error;
+            if (error instanceof NotSentError)
+                throw last ?? error;
+            last = error;
             if (attempts.uncertain)
                 error.outcome = "unknown";
             attempts.uncertain = error.outcome === "unknown";
@@ -1224,10 +1233,6 @@ async function retry(seconds, attempt, again = (error) => error.retryable) {
 }
 
 // Bounds the number of requests in flight, and so of connections. The others wait in order.
-/** A request has waited for as long as a call may take, and all requests before it have failed. */
-class NotSentError extends TercetError {
-    outcome = "none";
-}
 class Limit {
     free;
     arrivals = [];
@@ -1237,16 +1242,28 @@ class Limit {
     constructor(size) {
         this.free = size;
     }
-    /** The request is told since when it has waited behind failures alone. That time counts towards its deadline. */
-    async run(request) {
+    /**
+     * The request is told since when it has waited behind failures alone. That time counts towards its deadline.
+     * After `holdSeconds`, it gives up its place and keeps running.
+     */
+    async run(request, attempts, holdSeconds) {
         const began = performance.now();
-        if (this.free-- <= 0)
-            await new Promise((resolve) => this.arrivals.push(resolve));
+        if (this.free > 0)
+            this.free--;
+        else
+            await this.wait(began, attempts?.end);
+        let held = true;
+        const release = () => {
+            if (held)
+                this.release();
+            held = false;
+        };
+        const timer = holdSeconds === undefined ? undefined : setTimeout(release, holdSeconds * 1000);
         try {
             // With silent nodes, requests arrive faster than they time out, and the wait would grow without bound.
             const since = Math.max(began, this.respondedAt);
             if (performance.now() - since > RETRY_SECONDS * 1000)
-                throw new NotSentError(this.failure);
+                throw this.notSent();
             const result = await request(since);
             this.respondedAt = performance.now();
             return result;
@@ -1258,11 +1275,40 @@ class Limit {
             throw error;
         }
         finally {
-            this.free++;
+            clearTimeout(timer);
+            release();
+        }
+    }
+    /** A retry waits behind calls with later deadlines. It gives up at its own, unless one of them has got a response. */
+    wait(began, deadline) {
+        return new Promise((resolve, reject) => {
+            let waiting = true;
+            const giveUp = () => {
+                waiting = this.respondedAt > began;
+                if (!waiting)
+                    reject(this.notSent());
+            };
+            const timer = deadline === undefined ? undefined : setTimeout(giveUp, Math.max(deadline - began, 0));
+            this.arrivals.push(() => {
+                clearTimeout(timer);
+                resolve();
+                return waiting;
+            });
+        });
+    }
+    release() {
+        for (;;) {
             if (this.next.length === 0)
                 this.next = this.arrivals.splice(0).reverse();
-            this.next.pop()?.();
+            const waiter = this.next.pop();
+            if (!waiter)
+                return void this.free++;
+            if (waiter())
+                return;
         }
+    }
+    notSent() {
+        return new NotSentError(this.failure || "no earlier request has got a response");
     }
 }
 // Separate limits keep a burst of sends from delaying a renewal. Polls count towards neither.
@@ -2160,10 +2206,9 @@ function mayPassInPart(error) {
  */
 async function publish(path, messages, ordered) {
     const batches = new Batches(messages);
-    const again = (error) => error.retryable && !(error instanceof NotSentError);
     try {
         while (!batches.done)
-            await retry(RETRY_SECONDS, (attempts) => storeNext(path, batches, ordered, attempts), again);
+            await retry(RETRY_SECONDS, (attempts) => storeNext(path, batches, ordered, attempts));
     }
     catch (error) {
         fail(batches.takeAll(), error);
@@ -2197,7 +2242,7 @@ async function storeNext(path, batches, ordered, attempts) {
 }
 async function attempt(path, batch, attempts) {
     try {
-        return await sendLimit.run((since) => request(path, batch, attempts.deadline(since)));
+        return await sendLimit.run((since) => request(path, batch, attempts.deadline(since)), attempts);
     }
     catch (error) {
         if (!(error instanceof TercetError))
@@ -2876,7 +2921,7 @@ function call(request, parse) {
     return retry(RETRY_SECONDS, (attempts) => sendLimit.run((since) => {
         const deadline = attempts.deadline(since);
         return post(repeatable ? { ...request, repeatable, deadline } : request, parse);
-    }));
+    }, attempts));
 }
 // An ID may come from the application's user, and ".." would turn a cancellation into the deletion of the topic.
 function messagePath(topic, messageId) {
@@ -3123,4 +3168,4 @@ async function serveHealth(port, scheduler, relay) {
     return server;
 }
 
-export { BATCH_MAX, BATCH_TYPE, BatchError, DELAY, FIRST_ATTEMPT, FinalError, IDEMPOTENCY_KEY, LIBRARY_FILE, OUTBOX_MIGRATION, OUTBOX_SCHEMA, RETENTION, RETRY_SECONDS, Scheduler, TercetError, addHeader, building, checkOptions, decodeHeader, defaultURL, defineTopic, delayOf, exchange, extend, field, flushOutbox, fromJSON, handOffRequest, invoke, isFinal, isUntrusted, leaseLimit, nodeURLs, nodesOf, origins, parseResults, poll, post, prepare, previewPrefix, retry, rootCause, runWorker, sendLimit, sendMany, sendOne, setHooks, shared, shorten, splitURLs, stackFrames, storedHeaders, summary, toJSON, token, topic, topicPath, withPrivateCA, within, writeFrames };
+export { BATCH_MAX, BATCH_TYPE, BatchError, DELAY, FIRST_ATTEMPT, FinalError, IDEMPOTENCY_KEY, LIBRARY_FILE, OUTBOX_MIGRATION, OUTBOX_SCHEMA, RETENTION, RETRY_SECONDS, Scheduler, TercetError, addHeader, building, checkOptions, decodeHeader, defaultURL, defineTopic, delayOf, exchange, extend, field, flushOutbox, fromJSON, handOffRequest, invoke, isFinal, isUntrusted, leaseLimit, nodeURLs, nodesOf, origins, parseResults, poll, post, prepare, previewPrefix, retry, rootCause, runWorker, sendLimit, sendMany, sendOne, setHooks, shared, shorten, splitURLs, stackFrames, storedHeaders, summary, toJSON, token, topic, topicPath, withPrivateCA, writeFrames };

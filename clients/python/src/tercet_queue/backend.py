@@ -3,13 +3,16 @@
 import asyncio
 import threading
 import time
+from concurrent.futures import Future, TimeoutError
+from contextlib import suppress
 
 from .batcher import batcher
 from .client import Backoff, TercetError, admin_path, client
+from .outage import outage
 from .outbox_insert import insert, insert_async
 from .outbox_relay import Flushed, Relay
 from .outgoing import Delay, Outgoing, delay_seconds
-from .publish import Results, store_in_order
+from .publish import Result, Results, store_in_order
 from .status import Status, parse_status
 
 NOT_FOUND = ("message_not_found", "topic_not_found")
@@ -18,20 +21,30 @@ NOT_FOUND = ("message_not_found", "topic_not_found")
 class Backend:
     def send(self, message: Outgoing) -> str | None:
         backoff = Backoff()
-        while True:
-            result = batcher().submit(message, may_block=True).result()
-            if not isinstance(result, TercetError):
-                return result
+        result = batcher().submit(message, may_block=True).result()
+        while isinstance(result, TercetError):
             time.sleep(backoff.after(result, message.started_at))
+            future = batcher().submit(message, may_block=True)
+            with suppress(TimeoutError):
+                future.exception(message.seconds_left)
+            _give_up_if_queued(future, result)
+            result = future.result()
+        return result
 
     async def send_async(self, message: Outgoing) -> str | None:
         backoff = Backoff()
-        while True:
-            future = batcher().submit(message, may_block=False)
-            result = await asyncio.wrap_future(future)
-            if not isinstance(result, TercetError):
-                return result
+        result = await asyncio.wrap_future(batcher().submit(message, may_block=False))
+        while isinstance(result, TercetError):
             await asyncio.sleep(backoff.after(result, message.started_at))
+            future = batcher().submit(message, may_block=False)
+            outcome = asyncio.wrap_future(future)
+            try:
+                await asyncio.wait([outcome], timeout=message.seconds_left)
+                _give_up_if_queued(future, result)
+                result = await outcome
+            finally:
+                outcome.cancel()  # `wait` does not pass a cancellation on
+        return result
 
     def send_batch(self, messages: list[Outgoing]) -> Results:
         return store_in_order(messages)
@@ -60,6 +73,12 @@ class Backend:
             if error.code in NOT_FOUND:
                 return Status("unknown")
             raise
+
+
+def _give_up_if_queued(retry: Future[Result], last: TercetError) -> None:
+    """At its deadline, a retry waits no longer behind later sends that also fail."""
+    if outage().error and retry.cancel():
+        raise last
 
 
 def _change_delayed(method: str, topic: str, message_id: str, body: object) -> bool:

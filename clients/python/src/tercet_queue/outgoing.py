@@ -11,6 +11,7 @@ from datetime import datetime, timedelta
 from typing_extensions import TypedDict
 from vercel.queue import Duration
 
+from .client import RETRY_SECONDS
 from .codec import Codec
 
 Delay = Duration | datetime
@@ -75,6 +76,13 @@ class Outgoing:
         self.outcome_unknown = False
         self.created_at = time.monotonic()
         self.started_at = math.inf  # since when its deadline counts
+
+    @property
+    def seconds_left(self) -> float | None:
+        """The time until its deadline. It has none before its first attempt."""
+        if self.started_at == math.inf:
+            return None
+        return max(self.started_at + RETRY_SECONDS - time.monotonic(), 0)
 
     @property
     def first_attempt(self) -> bool:

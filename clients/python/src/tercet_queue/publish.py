@@ -3,6 +3,8 @@
 import threading
 import time
 from collections import deque
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 import httpx2
@@ -182,7 +184,7 @@ def post(batch: list[Outgoing]) -> list[Result]:
             raise errors[0]
         return results
 
-    with _connections():
+    with _connection(batch):
         cluster = client()  # whose creation must not use up the time for retries
         deadline, began = _begin(batch), time.monotonic()
         try:
@@ -210,6 +212,26 @@ def post(batch: list[Outgoing]) -> list[Result]:
         return results
 
 
+@contextmanager
+def _connection(batch: list[Outgoing]) -> Iterator[None]:
+    """Wait for a connection. In an outage, a retry does so only until its deadline."""
+    left = min(batch, key=lambda message: message.started_at).seconds_left
+    if not _connections().acquire(timeout=left):
+        if cause := outage().error:
+            _begin(batch)
+            raise _behind(cause)
+        _connections().acquire()
+    try:
+        yield
+    finally:
+        _connections().release()
+
+
+def _behind(cause: TercetError) -> TercetError:
+    text = f"an earlier send failed: {cause}"
+    return error_of(text, cause.code, retryable=True, hint=cause.hint)
+
+
 def _begin(batch: list[Outgoing]) -> float:
     """Return the batch's deadline, or raise an outage that has outlasted them all."""
     cause, since = outage().current()
@@ -217,8 +239,7 @@ def _begin(batch: list[Outgoing]) -> float:
         message.started_at = min(message.started_at, max(message.created_at, since))
     deadlines = [message.started_at + RETRY_SECONDS for message in batch]
     if cause and max(deadlines) <= time.monotonic():
-        text = f"an earlier send failed: {cause}"
-        raise error_of(text, cause.code, retryable=True, hint=cause.hint)
+        raise _behind(cause)
     return min(deadlines)
 
 
