@@ -45,7 +45,7 @@ func (n *Node) Status() Status {
 		catchUp, behind := catchUps[id]
 		node.InSync = node.InSync && !(behind && setIsStale)
 		if id == slow.Node && !node.Unreachable {
-			node.SlowDisk = describeSlowDisk(slow, node.InSync)
+			node.SlowDisk, node.StillSlow = describeSlowDisk(slow, node.InSync), !slow.Passing
 		}
 		if !node.InSync && !node.Unreachable && c.SnapshotShort == 0 && !(id == slow.Node && slow.Close) {
 			node.CatchUp = catchUp

@@ -230,6 +230,8 @@ type NodeStatus struct {
 	RepairAttempts int
 	// SlowDisk, if not empty, compares the member's slow disk with the others'.
 	SlowDisk string
+	// StillSlow is set while that disk is slow, and not merely waiting to return to the in-sync set.
+	StillSlow bool
 	// CatchUp is set while the member is far behind and reachable.
 	CatchUp CatchUp
 }

@@ -13,6 +13,13 @@ import (
 	"tercet.dev/tercet/server/internal/request"
 )
 
+const (
+	// HeaderNotInSync is in a refusal of /readyz?insync whose cause waiting does not remove.
+	HeaderNotInSync = "Tercet-Not-In-Sync"
+	// NotInSyncSlowDisk is its value for a node that has caught up, and stays out of the in-sync set because its disk is slow.
+	NotInSyncSlowDisk = "slow-disk"
+)
+
 var plainType = []string{"text/plain; charset=utf-8"}
 
 type check struct {
@@ -40,10 +47,13 @@ func (x *exchange) livez() *errs.Error { return x.report(check{"live", x.s.backe
 func (x *exchange) readyz() *errs.Error {
 	checks := x.s.checks()
 	if x.R.URL.Query().Has("insync") {
-		catchingUp, err := checkInSync(x.Backend.Status())
+		self, err := checkInSync(x.Backend.Status())
 		position := len(checks)
-		if catchingUp { // its progress says more than "not ready"
+		if err != nil && (self.CatchUp != raft.CatchUp{} || self.SlowDisk != "") { // the cause says more than "not ready"
 			position = 1
+			if self.StillSlow && self.CatchUp == (raft.CatchUp{}) { // a catch-up may be what slows the disk
+				x.W.Header().Set(HeaderNotInSync, NotInSyncSlowDisk)
+			}
 		}
 		checks = slices.Insert(checks, position, check{"insync", err})
 	}
@@ -52,17 +62,19 @@ func (x *exchange) readyz() *errs.Error {
 
 // checkInSync fails unless this node is a voter in the in-sync set. A replacement that replays the log may still list its
 // predecessor, which has the same name.
-func checkInSync(s raft.Status) (catchingUp bool, _ error) {
+func checkInSync(s raft.Status) (self raft.NodeStatus, _ error) {
 	for _, n := range s.Nodes {
 		switch {
 		case n.ID != s.ID || n.Incarnation != s.Incarnation:
 		case n.InSync && n.Role != raft.NonVoter:
-			return false, nil
+			return n, nil
 		case n.CatchUp != raft.CatchUp{}:
-			return true, errs.New(errs.Overloaded, "this node is not in sync; it is catching up: %s", n.CatchUp)
+			return n, errs.New(errs.Overloaded, "this node is not in sync; it is catching up: %s", n.CatchUp)
+		case n.SlowDisk != "":
+			return n, errs.New(errs.Overloaded, "this node is not in sync; it %s", n.SlowDisk)
 		}
 	}
-	return false, errs.New(errs.Overloaded, "this node is not in sync")
+	return self, errs.New(errs.Overloaded, "this node is not in sync")
 }
 
 // healthz handles /healthz. It responds like the readiness probe, and with ?verbose lists every check.

@@ -3,6 +3,8 @@ package e2e
 import (
 	"context"
 	"fmt"
+	"io"
+	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -11,6 +13,7 @@ import (
 
 	"tercet.dev/tercet/internal/testing/resptest"
 	"tercet.dev/tercet/internal/testing/testenv"
+	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/test/harness"
 	"tercet.dev/tercet/test/workload"
 )
@@ -47,6 +50,21 @@ func says(t *testing.T, n *harness.Node, command string, texts ...string) {
 	})
 }
 
+// notInSync checks the cause with which a node fails /readyz?insync.
+func notInSync(t *testing.T, n *harness.Node, header, text string) error {
+	t.Helper()
+	response, err := http.Get(n.URL() + "/readyz?insync")
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	if got := response.Header.Get(server.HeaderNotInSync); got != header || response.StatusCode != http.StatusServiceUnavailable || !strings.Contains(string(body), text) {
+		return fmt.Errorf("%s with the cause %q: %s", response.Status, got, body)
+	}
+	return err
+}
+
 func TestSlowZone(t *testing.T) {
 	testenv.Integration(t)
 	beside(t)
@@ -77,6 +95,7 @@ func TestSlowZone(t *testing.T) {
 					t.Errorf("WAIT at %s: %v, %v", n.ID, reply, err)
 				}
 			}
+			harness.Until(t, time.Minute, "the cause in the readiness probe", func() error { return notInSync(t, slow, server.NotInSyncSlowDisk, "has a slow disk") })
 			says(t, others[0], "doctor", "only 2 of 3 zones", slow.ID+" has a slow disk")
 			stopPushing()
 			if _, report := load.Finish(); report.PublishNo+report.PublishUnknown > 0 {
@@ -95,6 +114,9 @@ func TestSlowZone(t *testing.T) {
 
 			slow.SetSyncDelay(0) // on an idle cluster
 			says(t, slow, "cluster status", slow.ID+" had a slow disk")
+			if err := notInSync(t, slow, "", "had a slow disk"); err != nil {
+				t.Error(err)
+			}
 			says(t, slow, "cluster status", "in sync: a, b, c")
 			c.EqualHashes()
 		})

@@ -46,7 +46,7 @@ func (s *site) followUpgradePage(version string) {
 
 	goBack := s.commands("upgrading.md", "Go back")
 	s.run(steps[2] + "\n" + steps[3])
-	for i := 1; i <= 3; i++ {
+	for _, i := range []int{1, 1, 2, 3} { // the second run finds the earlier package installed
 		s.run(strings.ReplaceAll(goBack, "q1.", fmt.Sprintf("q%d.", i)), "is in sync")
 		s.run(fmt.Sprintf("ssh q%d '/proc/$(%s)/exe version'", i, mainPID), version)
 	}

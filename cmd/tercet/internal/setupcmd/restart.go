@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/host/hostsetup"
 	"tercet.dev/tercet/cmd/tercet/internal/host/restart"
+	"tercet.dev/tercet/cmd/tercet/internal/readiness"
 	"tercet.dev/tercet/internal/input/userfile"
 )
 
@@ -75,7 +76,7 @@ func (a *app) restart(ctx context.Context, o restart.Options, certificates []tls
 	if err != nil {
 		return cli.WithExit(cli.ExitPrecondition, fmt.Errorf("nothing was restarted: %w", err))
 	}
-	node := restart.Node{Service: hostsetup.NodeService, Data: data, Client: restart.NewClient(certificates), Note: a.Note}
+	node := restart.Node{Service: hostsetup.NodeService, Data: data, Client: readiness.NewClient(certificates), Note: a.Note}
 	name, err := node.Restart(ctx, o)
 	if err != nil {
 		return err

@@ -8,7 +8,7 @@ import (
 	"net/http/httptest"
 	"testing"
 
-	"tercet.dev/tercet/cmd/tercet/internal/host/restart"
+	"tercet.dev/tercet/cmd/tercet/internal/readiness"
 	"tercet.dev/tercet/internal/testing/testcert"
 )
 
@@ -25,7 +25,7 @@ func TestRestartPresentsItsCertificate(t *testing.T) {
 			t.Fatal(err)
 		}
 		request, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, node.URL, nil)
-		response, err := restart.NewClient(certificates).Do(request)
+		response, err := readiness.NewClient(certificates).Do(request)
 		if err == nil {
 			response.Body.Close()
 		}

@@ -2,6 +2,7 @@ package rollout
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -12,8 +13,10 @@ import (
 	"net/http"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"time"
 
+	"tercet.dev/tercet/cmd/tercet/internal/readiness"
 	"tercet.dev/tercet/internal/input/userfile"
 	"tercet.dev/tercet/server/certs"
 )
@@ -25,6 +28,8 @@ const ServiceAccountDir = "/var/run/secrets/kubernetes.io/serviceaccount"
 type API struct {
 	url, namespace, tokenFile string
 	http                      *http.Client
+	// nodes asks the pods themselves why they are not ready.
+	nodes *http.Client
 }
 
 // NewAPI returns a client with the service account in dir: the files ca.crt, namespace and token.
@@ -40,7 +45,7 @@ func NewAPI(host, port, dir string) (*API, error) {
 	transport := &http.Transport{TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: pool}}
 	return &API{
 		url: "https://" + net.JoinHostPort(host, port), namespace: namespace, tokenFile: filepath.Join(dir, "token"),
-		http: &http.Client{Transport: transport, Timeout: 30 * time.Second},
+		http: &http.Client{Transport: transport, Timeout: 30 * time.Second}, nodes: readiness.NewClient(nil),
 	}, nil
 }
 
@@ -63,7 +68,39 @@ type condition struct{ Type, Status string }
 
 type pod struct {
 	Metadata metadata
-	Status   struct{ Conditions []condition }
+	Spec     struct {
+		Containers []struct {
+			Ports []struct {
+				Name          string
+				ContainerPort int
+			}
+		}
+		Volumes []struct{ PersistentVolumeClaim struct{ ClaimName string } }
+	}
+	Status struct {
+		Conditions []condition
+		PodIP      string
+	}
+}
+
+// httpAddr returns the address of the pod's HTTP port, or "" if it has none yet.
+func (p *pod) httpAddr() string {
+	for _, container := range p.Spec.Containers {
+		for _, port := range container.Ports {
+			if port.Name == "http" && p.Status.PodIP != "" {
+				return net.JoinHostPort(p.Status.PodIP, strconv.Itoa(port.ContainerPort))
+			}
+		}
+	}
+	return ""
+}
+
+// claim returns the name of the pod's PersistentVolumeClaim.
+func (p *pod) claim() (name string) {
+	for _, volume := range p.Spec.Volumes {
+		name = cmp.Or(name, volume.PersistentVolumeClaim.ClaimName)
+	}
+	return name
 }
 
 func (p *pod) revision() string { return p.Metadata.Labels["controller-revision-hash"] }

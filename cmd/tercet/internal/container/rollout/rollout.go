@@ -7,20 +7,32 @@ package rollout
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/cmd/tercet/internal/readiness"
 	"tercet.dev/tercet/internal/syncutil"
 )
 
 // Run evicts each pod that does not have the StatefulSet's latest revision, and returns when all have it and are ready. It keeps
 // no state, so it can be interrupted and run again. report is called whenever the rollout does or awaits something new.
+//
+// It fails with cli.ExitPrecondition, which the chart's Job does not retry, if it waits for a pod that has a slow disk.
 func Run(ctx context.Context, api *API, name string, interval time.Duration, report func(string)) error {
-	last := ""
+	last, slowPolls := "", 0
 	for {
 		status, err := step(ctx, api, name)
+		_, slow := errors.AsType[readiness.SlowDiskError](err)
+		if slowPolls++; !slow {
+			slowPolls = 0
+		}
 		switch {
+		case slowPolls == readiness.SlowPolls:
+			return cli.WithExit(cli.ExitPrecondition, fmt.Errorf("the rollout has stopped: %w\nhint: make that volume fast or replace it, "+
+				"and run the upgrade again", err))
 		case permanent(err):
 			return err
 		case err != nil:
@@ -47,7 +59,7 @@ func step(ctx context.Context, api *API, name string) (status string, err error)
 	if set.Status.ObservedGeneration < set.Metadata.Generation {
 		return "waiting for the StatefulSet controller", nil
 	}
-	var outdated []*pod
+	var outdated, unready []*pod
 	var down []string
 	for ordinal := range set.Spec.Replicas {
 		podName := fmt.Sprintf("%s-%d", name, ordinal)
@@ -57,6 +69,9 @@ func step(ctx context.Context, api *API, name string) (status string, err error)
 		}
 		if p == nil || !p.ready() {
 			down = append(down, podName)
+		}
+		if p != nil && !p.ready() && p.httpAddr() != "" {
+			unready = append(unready, p)
 		}
 		if p != nil && !p.terminating() && p.revision() != set.Status.UpdateRevision {
 			outdated = append(outdated, p)
@@ -70,6 +85,11 @@ func step(ctx context.Context, api *API, name string) (status string, err error)
 	}
 	if len(down) == 0 {
 		return "", nil
+	}
+	for _, p := range unready {
+		if slow, ok := errors.AsType[readiness.SlowDiskError](readiness.InSync(ctx, api.nodes, p.httpAddr())); ok {
+			return "", fmt.Errorf("%s, on the volume %s: %w", p.Metadata.Name, p.claim(), slow)
+		}
 	}
 	return fmt.Sprintf("waiting for %v to be ready and in sync", down), nil
 }

@@ -17,6 +17,9 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/server"
 )
 
 // The states of a fake pod. An evicted pod goes from terminating to ready, one state per step of the rollout.
@@ -28,6 +31,7 @@ const (
 	starting    = "new, not ready"
 	ready       = "new"
 	broken      = "new, never ready"
+	slow        = "new, on a slow disk, never ready"
 )
 
 // cluster is a fake API server with a StatefulSet named q.
@@ -44,6 +48,8 @@ type cluster struct {
 	// stop is called after enough steps for any rollout.
 	steps int
 	stop  func()
+	// port is that of this server, which also answers for the pods.
+	port string
 }
 
 func (c *cluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -52,6 +58,11 @@ func (c *cluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var i int
 	_, notPod := fmt.Sscanf(r.URL.Path, "/api/v1/namespaces/ns/pods/q-%d", &i)
 	switch {
+	case r.URL.Path == "/readyz":
+		if slices.Contains(c.pods, slow) {
+			w.Header().Set(server.HeaderNotInSync, server.NotInSyncSlowDisk)
+		}
+		http.Error(w, "not in sync", http.StatusServiceUnavailable)
 	case r.Header.Get("Authorization") != "Bearer secret":
 		w.WriteHeader(http.StatusUnauthorized)
 	case r.URL.Path == "/apis/apps/v1/namespaces/ns/statefulsets/q":
@@ -82,7 +93,10 @@ func (c *cluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			deleted = `"2030-01-31T00:00:00Z"`
 		}
 		fmt.Fprintf(w, `{"metadata":{"name":"q-%d","uid":"u%[1]d","deletionTimestamp":%s,"labels":{"controller-revision-hash":%q}},
-			"status":{"conditions":[{"type":"Initialized","status":"True"},{"type":"Ready","status":%q}]}}`, i, deleted, revision, status)
+			"spec":{"containers":[{"ports":[{"name":"http","containerPort":%s}]}],
+				"volumes":[{"persistentVolumeClaim":{"claimName":"data-q-%[1]d"}},{"secret":{}}]},
+			"status":{"podIP":"127.0.0.1","conditions":[{"type":"Initialized","status":"True"},{"type":"Ready","status":%[5]q}]}}`,
+			i, deleted, revision, c.port, status)
 	case len(c.refusals) > 0:
 		w.WriteHeader(c.refusals[0])
 		c.refusals = c.refusals[1:]
@@ -113,6 +127,7 @@ func (c *cluster) api(t *testing.T) *API {
 		}
 	}
 	host, port, _ := net.SplitHostPort(server.Listener.Addr().String())
+	c.port = port
 	api, err := NewAPI(host, port, dir)
 	if err != nil {
 		t.Fatal(err)
@@ -135,6 +150,7 @@ func TestRun(t *testing.T) {
 		{"a pod stays down", &cluster{pods: []string{broken, old, old}}, nil, "waiting"},
 		{"two pods are down", &cluster{pods: []string{oldDown, oldDown, old}}, nil, "waiting"},
 		{"the new revision fails", &cluster{pods: []string{old, old, old}, restarted: broken}, []int{2}, "waiting"},
+		{"a slow disk", &cluster{pods: []string{old, oldDown, old}, restarted: slow}, []int{1}, "names data-q-1"},
 		{"temporary refusals", &cluster{pods: []string{old, old, old}, refusals: []int{429, 409, 503}}, []int{2, 1, 0}, "complete"},
 		{"no permission", &cluster{pods: []string{old, old, old}, refusals: []int{403}}, nil, "403"},
 	} {
@@ -149,6 +165,8 @@ func TestRun(t *testing.T) {
 			result := fmt.Sprint(statusOf(err))
 			if errors.Is(err, context.Canceled) {
 				result = "waiting"
+			} else if strings.Contains(fmt.Sprint(err), "q-1, on the volume data-q-1") && cli.ExitCode(err) == cli.ExitPrecondition {
+				result = "names data-q-1"
 			} else if err == nil && slices.Equal(c.pods, []string{ready, ready, ready}) {
 				result = "complete"
 			}

@@ -2,31 +2,15 @@ package restart
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
-	"io"
 	"net"
-	"net/http"
-	"net/url"
 	"slices"
-	"strings"
 	"sync"
-	"time"
 
+	"tercet.dev/tercet/cmd/tercet/internal/readiness"
 	"tercet.dev/tercet/raft/memberfile"
 )
-
-const requestTimeout = 5 * time.Second
-
-// NewClient returns a client for readiness probes, with certificates for nodes that require one. Like the kubelet, it
-// does not verify the nodes' certificates: it sends no secret, and they need not cover the addresses between nodes.
-func NewClient(certificates []tls.Certificate) *http.Client {
-	return &http.Client{Timeout: requestTimeout, Transport: &http.Transport{
-		DisableKeepAlives: true,                                                              // a node that stops waits for its connections
-		TLSClientConfig:   &tls.Config{InsecureSkipVerify: true, Certificates: certificates}, //nolint:gosec // see above
-	}}
-}
 
 // checkOthers requires a node that is in sync in every other zone. A zone has one voter, so its further nodes are
 // predecessors or successors of that.
@@ -69,7 +53,7 @@ func (n *Node) otherInSync(ctx context.Context, other memberfile.Node) error {
 		return fmt.Errorf("it cannot be checked from this host, because it runs at %s and its HTTP address is loopback; "+
 			"give it an `http` address that the other hosts reach", other.Peer)
 	}
-	return n.inSync(ctx, addr)
+	return readiness.InSync(ctx, n.Client, addr)
 }
 
 func isLoopback(addr string) bool {
@@ -84,38 +68,4 @@ func httpAddr(n memberfile.Node) string {
 		host, _, _ = net.SplitHostPort(n.Peer)
 	}
 	return net.JoinHostPort(host, port)
-}
-
-// inSync tries both schemes, since the restarts may be turning TLS on or off.
-func (n *Node) inSync(ctx context.Context, addr string) error {
-	err := n.ready(ctx, "https://"+addr)
-	if errors.Is(err, http.ErrSchemeMismatch) {
-		err = n.ready(ctx, "http://"+addr)
-	}
-	return err
-}
-
-func (n *Node) ready(ctx context.Context, base string) error {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, base+"/readyz?insync", nil)
-	if err != nil {
-		return err
-	}
-	response, err := n.Client.Do(request)
-	if failure, ok := errors.AsType[*url.Error](err); ok {
-		return failure.Err // without the URL
-	} else if err != nil {
-		return err
-	}
-	defer response.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(response.Body, 500))
-	text, _, _ := strings.Cut(string(body), "\n")
-	switch {
-	case err != nil:
-		return err
-	case response.StatusCode == http.StatusServiceUnavailable:
-		return errors.New(text)
-	case response.StatusCode != http.StatusOK || text != "ok":
-		return fmt.Errorf("the response is not a node's: %s, %q", response.Status, text)
-	}
-	return nil
 }

@@ -6,6 +6,7 @@ package restart
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"regexp"
@@ -15,6 +16,7 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/host/systemd"
+	"tercet.dev/tercet/cmd/tercet/internal/readiness"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft/memberfile"
 )
@@ -28,7 +30,7 @@ const (
 
 const wayBack = "hint: leave the other nodes as they are. To go back, undo your change to the settings and run this again, " +
 	"or install the earlier package:\n" +
-	"  cp /usr/bin/tercet . && sudo apt install --allow-downgrades ./OLD.deb && sudo ./tercet restart"
+	"  dpkg -x ./NEW.deb new && sudo apt install --allow-downgrades ./OLD.deb && sudo new/usr/bin/tercet restart"
 
 // Service is the part of systemd.Service that a restart uses.
 type Service interface {
@@ -81,6 +83,7 @@ func (n *Node) Restart(ctx context.Context, o Options) (name string, _ error) {
 // await follows the first start after the given one.
 func (n *Node) await(ctx context.Context, previous string, wait time.Duration) (name string, _ error) {
 	var invocation string
+	var slowPolls int
 	progress := make(steps)
 	progressed, noted := time.Now(), time.Now()
 	for {
@@ -104,12 +107,18 @@ func (n *Node) await(ctx context.Context, previous string, wait time.Duration) (
 		default:
 			self, _, err := memberfile.Read(n.Data) // again, since the node records a changed address only now
 			if err == nil {
-				err = n.inSync(ctx, self.HTTP)
+				err = readiness.InSync(ctx, n.Client, self.HTTP)
 			}
 			if err == nil {
 				return self.Name(), nil
 			}
 			state = err.Error()
+			if _, slow := errors.AsType[readiness.SlowDiskError](err); !slow {
+				slowPolls = 0
+			} else if slowPolls++; slowPolls == readiness.SlowPolls || time.Since(progressed) >= wait {
+				return "", cli.WithExit(cli.ExitUnavailable, fmt.Errorf("the node has restarted and runs, but %w\nhint: check the volume "+
+					"of %s. The node returns by itself once that is fast; until then, restart no other", err, n.Data))
+			}
 		}
 		if progress.advance(state) {
 			progressed = time.Now()

@@ -17,8 +17,10 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/host/systemd"
+	"tercet.dev/tercet/cmd/tercet/internal/readiness"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/raft/memberfile"
+	"tercet.dev/tercet/server"
 )
 
 // A service has its first status until it is restarted, and then one further status for each call.
@@ -48,9 +50,15 @@ var (
 	started = systemd.Status{Invocation: "new", Active: true}
 )
 
+// slowDisk is the answer of a member that also has the header for it.
+const slowDisk = "a sync takes 300 ms"
+
 // member returns a node that listens on all interfaces, and gives one answer to /readyz?insync. n2 has no TLS.
 func member(t *testing.T, id, zone, answer string) memberfile.Node {
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if answer == slowDisk {
+			w.Header().Set(server.HeaderNotInSync, server.NotInSyncSlowDisk)
+		}
 		if answer != "ok" || r.RequestURI != "/readyz?insync" {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
@@ -68,7 +76,7 @@ func member(t *testing.T, id, zone, answer string) memberfile.Node {
 }
 
 func newNode(t *testing.T, s *service, members ...memberfile.Node) *Node {
-	n := &Node{Service: s, Data: t.TempDir(), Client: NewClient(nil), Note: t.Logf}
+	n := &Node{Service: s, Data: t.TempDir(), Client: readiness.NewClient(nil), Note: t.Logf}
 	list, _ := json.Marshal(map[string]any{"cards": members})
 	for name, text := range map[string]string{
 		memberfile.IdentityName: `{"name": "n1", "incarnation": "a"}`, memberfile.MembersName: string(list),
@@ -136,6 +144,17 @@ func TestNoProgressEndsTheWait(t *testing.T) {
 		_, err := newNode(t, s, member(t, "n1.a", "a", "there is no leader")).Restart(t.Context(), Options{})
 		if cli.ExitCode(err) != cli.ExitUnavailable || !strings.Contains(err.Error(), want+"\n  the last line\nhint: ") {
 			t.Errorf("want %q, got %v", want, err)
+		}
+	}
+}
+
+func TestSlowDiskEndsTheWaitAndNamesTheVolume(t *testing.T) {
+	t.Parallel()
+	for _, wait := range []time.Duration{0, time.Hour} {
+		n := newNode(t, &service{statuses: []systemd.Status{old, started}}, member(t, "n1.a", "a", slowDisk))
+		_, err := n.Restart(t.Context(), Options{Wait: wait})
+		if text := fmt.Sprint(err); !strings.Contains(text, slowDisk+"\nhint: check the volume of "+n.Data) || strings.Contains(text, "go back") {
+			t.Fatalf("with --wait %s: %v", wait, err)
 		}
 	}
 }
