@@ -169,3 +169,20 @@ func TestHelmNeedsAChoiceForClearText(t *testing.T) {
 		}
 	}
 }
+
+func TestHelmLeavesTheIDsToOpenShift(t *testing.T) {
+	testenv.Integration(t)
+	t.Parallel()
+	env := []string{"KUBECONFIG=" + filepath.Join(t.TempDir(), "none")}
+	const values = "--set=image=tercet:test,existingSecret=tercet,tls=true,cells=2,addCells.existingSecret=admin," +
+		"backup.schedule=@daily,backup.existingSecret=b,backup.existingClaim=b,backup.encryptTo={age1key}"
+	// The pods are those of two cells, two Jobs and the CronJob.
+	for api, want := range map[string][4]int{"example.com/v1": {5, 5, 5, 3}, "security.openshift.io/v1": {5, 0, 0, 0}} {
+		out := run(t, env, "helm", "template", "prod", "deploy/helm/tercet", "--kube-version=1.30.0", "--api-versions="+api, values)
+		for i, field := range []string{"runAsNonRoot: true", "runAsUser:", "runAsGroup:", "fsGroup:"} {
+			if got := strings.Count(out, field); got != want[i] {
+				t.Errorf("with %s, %d pods have %q, want %d", api, got, field, want[i])
+			}
+		}
+	}
+}

@@ -75,3 +75,19 @@ argocd.argoproj.io/hook-delete-policy: BeforeHookCreation,HookSucceeded
 {{- define "tercet.jobDeadline" -}}
 activeDeadlineSeconds: {{ mul (.Values.jobTimeoutSeconds | default 1800) (.Values.cells | default 1) }}
 {{- end -}}
+
+{{/* A pod's security context. OpenShift assigns the IDs, and refuses others. The argument is (list $ WRITES_A_VOLUME). */}}
+{{- define "tercet.podSecurity" -}}
+runAsNonRoot: true
+{{- if not ((first .).Capabilities.APIVersions.Has "security.openshift.io/v1") }}
+runAsUser: 65532
+runAsGroup: 65532
+{{- if last . }}
+fsGroup: 65532
+{{- end }}
+{{- end }}
+{{- if last . }}
+fsGroupChangePolicy: OnRootMismatch
+{{- end }}
+seccompProfile: {type: RuntimeDefault}
+{{- end -}}

@@ -70,13 +70,7 @@ spec:
           imagePullSecrets: {{- toYaml .Values.imagePullSecrets | nindent 12 }}
           nodeSelector: {{- toYaml .Values.nodeSelector | nindent 12 }}
           tolerations: {{- toYaml .Values.tolerations | nindent 12 }}
-          securityContext:
-            runAsNonRoot: true
-            runAsUser: 65532
-            runAsGroup: 65532
-            fsGroup: 65532
-            fsGroupChangePolicy: OnRootMismatch
-            seccompProfile: {type: RuntimeDefault}
+          securityContext: {{- include "tercet.podSecurity" (list $ true) | nindent 12 }}
           # The image has no shell. An init container makes prune run only after a successful create.
           initContainers:
             - name: create

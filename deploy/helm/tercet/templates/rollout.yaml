@@ -17,6 +17,10 @@ metadata:
     {{- include "tercet.syncHook" . | nindent 4 }}
 spec:
   {{- include "tercet.jobDeadline" . | nindent 2 }}
+  # Status 4 says that another run would fail too, as beside a slow disk.
+  podFailurePolicy:
+    rules:
+      - {action: FailJob, onExitCodes: {containerName: rollout, operator: In, values: [4]}}
   template:
     metadata:
       # Not the nodes' labels, by which the Services and the disruption budget select pods.
@@ -30,11 +34,7 @@ spec:
       imagePullSecrets: {{- toYaml .Values.imagePullSecrets | nindent 8 }}
       nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
       tolerations: {{- toYaml .Values.tolerations | nindent 8 }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        seccompProfile: {type: RuntimeDefault}
+      securityContext: {{- include "tercet.podSecurity" (list $ false) | nindent 8 }}
       containers:
         - name: rollout
           image: {{ .Values.image | quote }}

@@ -73,13 +73,7 @@ spec:
           whenUnsatisfiable: DoNotSchedule
           labelSelector: {{- include "tercet.cellSelector" (list $ $cell) | nindent 12 }}
       {{- end }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+      securityContext: {{- include "tercet.podSecurity" (list $ true) | nindent 8 }}
       containers:
         - name: tercet
           image: {{ required "set image to an image built from deploy/docker/Dockerfile" .Values.image | quote }}
