@@ -20,8 +20,14 @@ import (
 	"tercet.dev/tercet/server/backup"
 )
 
+type setupOptions struct {
+	dir                  string
+	adopt, ignoreAddress bool
+}
+
 func (a *app) setupCommand() *cobra.Command {
-	var dir, data string
+	var o setupOptions
+	var data string
 	cmd := &cobra.Command{
 		Use:     "setup",
 		Short:   "Set up this host as a node, from a bundle on stdin",
@@ -35,6 +41,7 @@ It is safe to repeat. It refuses data that it did not create, and overwrites no 
 Without root or systemd, or with --dir, it writes into a directory and prints the command that starts the node.`,
 		Example: cli.Examples(`
 			ssh q1.example.com sudo tercet setup < prod/n1.bundle
+			ssh q1.example.com sudo tercet setup --adopt < prod/n1.bundle
 			tercet setup --dir /srv/tercet < n1.bundle
 			tercet setup --dir /srv/tercet -o json < n1.bundle | jq -r .start`),
 		Args: cobra.NoArgs,
@@ -48,11 +55,13 @@ Without root or systemd, or with --dir, it writes into a directory and prints th
 			if data != "" && b.Install != nil {
 				return hostsetup.Prepare(ctx, data, b, hclog.New(&hclog.LoggerOptions{Output: a.Err, DisableTime: true}))
 			}
-			return a.setup(ctx, b, dir)
+			return a.setup(ctx, b, o)
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&dir, "dir", "", "`directory` for all files, instead of the package's paths and services (default without root or systemd: tercet-NODE)")
+	f.StringVar(&o.dir, "dir", "", "`directory` for all files, instead of the package's paths and services (default without root or systemd: tercet-NODE)")
+	f.BoolVar(&o.adopt, "adopt", false, "after the loss of a directory, give this node only the admin token, backup key and ID of the bundle's")
+	f.BoolVar(&o.ignoreAddress, "ignore-address", false, "restore although the bundle's host has a private address that this host lacks, as behind NAT")
 	f.StringVar(&data, hostsetup.PrepareFlag, "", "only obtain the peer certificate of this data directory; set by setup")
 	f.Lookup(hostsetup.PrepareFlag).Hidden = true
 	return cmd
@@ -87,7 +96,8 @@ func isFile(in io.Reader) bool {
 	return err == nil && info.Mode().IsRegular()
 }
 
-func (a *app) setup(ctx context.Context, b *bundle.Bundle, dir string) (err error) {
+func (a *app) setup(ctx context.Context, b *bundle.Bundle, o setupOptions) (err error) {
+	dir := o.dir
 	if dir == "" && !hostsetup.CanUseSystemd() {
 		dir = "tercet-" + b.Node.ID
 		a.Note("without root or systemd, setup uses the directory %s", dir)
@@ -101,7 +111,12 @@ func (a *app) setup(ctx context.Context, b *bundle.Bundle, dir string) (err erro
 	if err != nil {
 		return err
 	}
-	if err := host.Install(ctx, b); err != nil {
+	host.IgnoreAddress = o.ignoreAddress
+	install := host.Install
+	if o.adopt {
+		install = host.Adopt
+	}
+	if err := install(ctx, b); err != nil {
 		return err
 	}
 	out := map[string]string{"node": b.Node.ID, "config": host.Config}
@@ -110,6 +125,10 @@ func (a *app) setup(ctx context.Context, b *bundle.Bundle, dir string) (err erro
 		a.Note("%s has restored %s", b.Node.ID, backup.Describe(host.Restored(), time.Now()))
 	}
 	switch {
+	case o.adopt && dir == "":
+		return a.Printf(out, "%s belongs to the new directory.\n", b.Node.ID)
+	case o.adopt:
+		return a.Printf(out, "%s belongs to the new directory. Send it SIGHUP, so that it reads the new admin token.\n", b.Node.ID)
 	case b.Install == nil && b.Format == bundle.FormatLatest:
 		return a.Printf(out, "%s has its new settings and certificate. It needs no restart.\n", b.Node.ID)
 	case b.Install == nil:

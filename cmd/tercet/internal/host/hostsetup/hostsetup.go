@@ -26,6 +26,8 @@ import (
 type Host struct {
 	// Config is the node's configuration file.
 	Config string
+	// IgnoreAddress allows a restore although the bundle's host has a private address that this one lacks.
+	IgnoreAddress bool
 	// secrets, data and backups are directories.
 	secrets, data, backups string
 	// service is the user of the systemd units, or nil if the caller starts the node.

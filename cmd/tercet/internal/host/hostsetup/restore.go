@@ -62,11 +62,15 @@ func (h *Host) restoreAsUser(ctx context.Context, b *bundle.Bundle) error {
 	return h.runWithNotes(ctx, env, text, nil, "backup", RestoreCommand, "--", dest, h.data)
 }
 
-// checkRestore refuses a restore beside the old cluster or an earlier restore, and a bundle for another backup than the restored one.
+// checkRestore refuses a restore on a wrong host, or beside the old cluster or an earlier restore, and a bundle for another
+// backup than the restored one.
 func (h *Host) checkRestore(ctx context.Context, b *bundle.Bundle) error {
 	r := b.Install.Restore
 	if !raft.Belongs(h.data) {
-		return h.checkNoOtherCluster(ctx, b)
+		if err := h.checkNoOtherCluster(ctx, b); err != nil {
+			return err
+		}
+		return h.checkIntendedHost(ctx, b.Node)
 	}
 	if found := h.Restored(); r.Backup != "" && r.Backup != found {
 		return refuse("the bundle is for backup %s, and this host has restored %s; nothing was changed\nhint: to start "+
