@@ -70,6 +70,10 @@ func TestRestoreFromADirectory(t *testing.T) {
 		s.fails("ssh q4 systemctl is-enabled tercet", "disabled")
 		s.run("ssh q4 umount /mnt/backups")
 
+		// A host that is in no bundle must not start a second cluster.
+		s.install(7)
+		s.fails("ssh q7.example.com sudo tercet setup <prod/n1.bundle", "restores the cluster on q4.example.com", "--ignore-address")
+
 		s.run(restore, "picks the newest backup", "n1 has restored backup "+lost[1], "The cluster is ready")
 		s.checkRestored(ledger, saved)
 		s.expectBackups(dest, lost, 1)
