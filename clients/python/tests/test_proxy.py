@@ -3,6 +3,7 @@ import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from unittest.mock import patch
 
+import httpx2
 import pytest
 
 from tercet_queue import TercetError
@@ -47,7 +48,7 @@ def test_requests_and_probes_ask_the_proxy_for_a_tunnel():
             client = Client()
         with pytest.raises(TercetError, match="403") as raised:
             client.request("POST", "/", str, retry_for=0, untraced=True, copies=False)
-        pytest.raises(Exception, client.nodes.probe, url).match("403")
+        pytest.raises(httpx2.ProxyError, client.nodes.probe, url)
         proxy.shutdown()
     assert not raised.value.outcome_unknown
     assert asked == [("q1.invalid:7300", "Basic YTpi")] * 2

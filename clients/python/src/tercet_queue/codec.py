@@ -1,7 +1,6 @@
 """Converts a topic's payloads to JSON and back."""
 
 import dataclasses
-from collections.abc import Set
 from datetime import datetime
 from functools import lru_cache
 from typing import Any
@@ -39,10 +38,12 @@ def keeps_aliases(value: object) -> bool:
     """Report whether each model in an untyped payload reads what its aliases write."""
     if value is None or isinstance(value, (str, int, float)):
         return True
-    if not _class_keeps_aliases(type(value)):
+    kind: type = type(value)
+    if not _class_keeps_aliases(kind):
         return False
-    members = value if isinstance(value, Set) else _members(value).values()
-    return all(map(keeps_aliases, members))
+    if isinstance(value, set | frozenset):
+        return all(map(keeps_aliases, value))
+    return all(map(keeps_aliases, _members(value).values()))
 
 
 @lru_cache(maxsize=1024)
