@@ -261,3 +261,34 @@ func TestTopicIsNotOverwritten(t *testing.T) {
 		}
 	}
 }
+
+// BenchmarkAbandonedGroup applies entries of one publish each, while a message of that topic expires in each. Every other group has
+// a message that expires much later.
+func BenchmarkAbandonedGroup(b *testing.B) {
+	for _, level := range []uint32{feature.Level9, feature.Level10} {
+		for _, others := range []int{0, 10_000} {
+			b.Run(fmt.Sprintf("level=%d/others=%d", level, others), func(b *testing.B) {
+				l := openTest(b, Options{})
+				defer l.close()
+				l.apply(&proto.Init{ClusterID: "c", Level: level}, &proto.GroupSet{Topic: "t", Group: "g", Create: true},
+					&proto.TopicSet{Topic: "t", Settings: &proto.TopicSettings{RetentionDefault: time.Minute}})
+				for i := range others {
+					topic := fmt.Sprint("other", i)
+					l.apply(&proto.GroupSet{Topic: topic, Group: "g", Create: true}, &proto.Publish{Topic: topic, Messages: []proto.NewMessage{unnamed}})
+				}
+				publish := func() {
+					l.pass(10 * time.Millisecond)
+					l.apply(copiesOf(1, unnamed))
+				}
+				for range 6000 {
+					publish()
+				}
+				start := cpu(b)
+				for b.Loop() {
+					publish()
+				}
+				b.ReportMetric(float64((cpu(b)-start).Nanoseconds())/float64(b.N), "cpu-ns/entry")
+			})
+		}
+	}
+}

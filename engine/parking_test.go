@@ -272,7 +272,7 @@ func BenchmarkMillionExpireTogether(b *testing.B) {
 	var longest, total time.Duration
 	for b.Loop() {
 		l := backlogLog{testLog: openTest(b, Options{})}
-		l.do(&proto.Init{ClusterID: "c", Level: feature.Level7})
+		l.do(&proto.Init{ClusterID: "c", Level: feature.Max})
 		expireTogether(l, 1_000_000, 10, func() {
 			began := time.Now()
 			l.do(&proto.Tick{})
