@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"tercet.dev/tercet/engine/proto/census"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
@@ -40,6 +41,7 @@ type Unread struct {
 func (f *Facts) gatherUnread(ctx context.Context, c *api.Client, stuckAfter time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, unreadTimeout)
 	defer cancel()
+	f.LossyGroups = slices.DeleteFunc(f.LossyGroups, func(g wire.Group) bool { return g.Name == census.UnroutedGroup && f.isRead(ctx, c, g.Topic) })
 	var candidates []Unread
 	for _, g := range f.OldGroups {
 		if g.Ready > 0 && g.SubscriptionSettings == nil { // the planner reports on pushed groups
@@ -60,6 +62,18 @@ func (f *Facts) gatherUnread(ctx context.Context, c *api.Client, stuckAfter time
 	_ = workers.Wait() // none fails
 	f.UnreadIncomplete = f.UnreadIncomplete || ctx.Err() != nil && len(candidates) > 0
 	f.Unread = slices.DeleteFunc(candidates, func(u Unread) bool { return u.Topic == "" })
+}
+
+// isRead reports whether a node knows of a client that reads a topic without a group, as with XREAD.
+func (f *Facts) isRead(ctx context.Context, c *api.Client, topic string) bool {
+	for _, n := range f.Nodes {
+		if n.Err == nil {
+			if r, err := c.ReadersAt(ctx, n.URL, topic, ""); err == nil && r.AskedSecondsAgo != nil {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 var httpName = regexp.MustCompile(`^[\w-]+$`)

@@ -53,7 +53,7 @@ func TestNoJobIsLostInSilence(t *testing.T) {
 	defer down.Close()
 	run("topic create down")
 	expect("subscription create down --group g --max-deliveries 2 --url "+down.URL, "sub_")
-	for _, topic := range []string{"failing", "weekend", "dropped", "down", "mistyped"} {
+	for _, topic := range []string{"failing", "weekend", "dropped", "down", "mistyped", "tailed"} {
 		publish(t, cl, topic, []byte("job"))
 	}
 	publishWith(t, cl, "reminder", []byte("job"), map[string]string{wire.HeaderDelay: "86400"})
@@ -78,7 +78,12 @@ func TestNoJobIsLostInSilence(t *testing.T) {
 	for _, topic := range []string{"secret", "dropped"} {
 		expect("group show "+topic+" g", "parked 0", "lost 1")
 	}
-	expect("doctor", `topic "mistyped" has no consumer group, and has lost 1 of its messages`)
+	if _, err := resptest.Dial(t, c.Nodes[1].Valkey).Do("XREAD", "STREAMS", "tailed", "0"); err != nil {
+		t.Fatal(err)
+	}
+	if out := run("doctor"); !strings.Contains(out, `topic "mistyped" has no consumer group, and has lost 1 of`) || strings.Contains(out, "tailed") {
+		t.Errorf("doctor: %s", out)
+	}
 	run("parked redrive weekend g --all")
 	expect("receive weekend --group g", "job")
 	expect("group set dropped g --park=default -o json", `"park":null`)

@@ -24,7 +24,7 @@ func Extension(t *Table, backend server.Backend) server.Extension {
 		}
 		answer, err := backend.Query(c.Context(), q)
 		if err != nil || len(answer.Messages) == 0 {
-			return http.StatusOK, wire.Readers{}, err
+			return http.StatusOK, wire.Readers{AskedSecondsAgo: t.secondsSince(subject{q.Topic, q.Group, ""})}, err
 		}
 		m := &answer.Messages[0]
 		return http.StatusOK, wire.Readers{
