@@ -63,7 +63,7 @@ func TestTercetSettings(t *testing.T) {
 	c.want("SET word x", "+OK")
 	const rest = "$14|maxconcurrency|:0|$10|deployment|$0||$18|excludedeployments|$0||"
 	for _, x := range []struct{ line, want string }{
-		{"TERCET GETGROUP k g", "*20|$7|pending|:0|$13|maxdeliveries|:0|$4|park|$2|no|$15|parkedretention|:0|$12|initialdelay|:0|$6|paused|$2|no|" + rest + "$6|parked|:0"},
+		{"TERCET GETGROUP k g", "*20|$7|pending|:0|$13|maxdeliveries|:0|$4|park|$7|default|$15|parkedretention|:0|$12|initialdelay|:0|$6|paused|$2|no|" + rest + "$6|parked|:0"},
 		{"TERCET SETGROUP k g PENDING 1 maxdeliveries 2 PARK yes", "+OK"},
 		{"TERCET SETGROUP k g PARKEDRETENTION 3600", "+OK"},
 		{"TERCET GETGROUP k g", "*20|$7|pending|:1|$13|maxdeliveries|:2|$4|park|$3|yes|$15|parkedretention|:3600|$12|initialdelay|:0|$6|paused|$2|no|" + rest + "$6|parked|:0"},
@@ -72,7 +72,7 @@ func TestTercetSettings(t *testing.T) {
 		{"TERCET SETGROUP k g COLOUR 1", "-ERR unknown setting 'COLOUR'. Try TERCET HELP."},
 		{"TERCET SETGROUP k g PENDING 3601", "-ERR the value of 'pending' must be a whole number from 0 to 3600"},
 		{"TERCET SETGROUP k g PENDING -1", "-ERR the value of 'pending' must be a whole number from 0 to 3600"},
-		{"TERCET SETGROUP k g PARK 1", "-ERR the value of 'park' must be YES or NO"},
+		{"TERCET SETGROUP k g PARK 1", "-ERR the value of 'park' must be YES, NO or DEFAULT"},
 		{"TERCET SETGROUP k none PARK no", "-NOGROUP No such key 'k' or consumer group 'none'"},
 		{"TERCET GETGROUP k none", "-NOGROUP No such key 'k' or consumer group 'none'"},
 		{"TERCET GETGROUP none g", "-NOGROUP No such key 'none' or consumer group 'g'"},

@@ -156,8 +156,9 @@ func growAndShrink(t *testing.T, seed uint64, faults []cellFault) {
 		return
 	}
 
-	// The clock jumps between two histories, because a history measures leases in real time. All messages and keys expire.
-	r.call(http.MethodPost, "/v1/clock/advance", map[string]int{"seconds": 25 * 3600, "waitSeconds": 0}, nil)
+	// The clock jumps between two histories, because a history measures leases in real time. All messages and keys expire, and then
+	// the dead letters of the group that replayed them.
+	r.call(http.MethodPost, "/v1/clock/advance", map[string]int{"seconds": 9 * 24 * 3600, "waitSeconds": 0}, nil)
 	last := start(nodesOf(clusters[:2]...), workload.Options{Topic: "main", Groups: []string{"g1", "g2"}}, true)
 	last.WaitPublished(20)
 	r.call(http.MethodPost, "/v1/cells/2/remove", nil, nil)
