@@ -97,6 +97,8 @@ type Dispatcher struct {
 	loads   *semaphore.Weighted
 	bodies  *semaphore.Weighted
 	share   int64
+	// starting admits the workers that configure their groups.
+	starting *semaphore.Weighted
 	// stuckAfter is how long a subscription may stay at its concurrency limit without starting a request before it gets a test push:
 	// canaryGap, except in tests.
 	stuckAfter time.Duration
@@ -165,7 +167,8 @@ func New(o Options) (*Dispatcher, error) {
 		backend: o.Backend, cells: o.Cells, log: o.Logger,
 		region: cmp.Or(o.Region, regionDefault), agent: "tercet/" + o.Version, pool: pool{free: poolMax},
 		loads: semaphore.NewWeighted(loadsMax), bodies: semaphore.NewWeighted(o.BodyBytes), share: o.BodyBytes / bodyShare,
-		runners: make(map[string]*runner), stuckAfter: canaryGap, schedules: o.Schedules, rehearsal: o.Rehearsal,
+		starting: semaphore.NewWeighted(startingMax),
+		runners:  make(map[string]*runner), stuckAfter: canaryGap, schedules: o.Schedules, rehearsal: o.Rehearsal,
 	}
 	nodes := func() []raft.NodeStatus { return slices.Concat(d.backend.Status().Nodes, d.cells.OtherNodes()) }
 	own := ownAddresses{nodes: nodes, lookup: net.DefaultResolver.LookupNetIP}

@@ -97,12 +97,11 @@ func (l *topicWorker) run() {
 
 // step makes one receive and starts the requests for its messages.
 func (l *topicWorker) step() error {
-	if !l.found && !l.exists() {
+	if exists, err := l.prepare(); err != nil {
+		return err
+	} else if !exists {
 		_ = waitUntil(l.ctx, nil, time.Now().Add(workerRetry)) // the topic was deleted: wait until the dispatcher stops this worker or the topic is created again
 		return nil
-	}
-	if err := l.ensure(); err != nil {
-		return err
 	}
 	l.configured.Store(true)
 	t, err := l.runner.ep.await(l.ctx, l.resting)
@@ -242,6 +241,24 @@ func (l *topicWorker) exists() bool {
 	defer cancel()
 	a, err := l.d.backend.Query(ctx, proto.Query{Kind: proto.QueryTopic, Topic: l.topic, Max: 1})
 	return errs.CodeOf(err) != errs.TopicNotFound && (err != nil || len(a.Topics) > 0)
+}
+
+// startingMax bounds the workers that configure their groups at once. A new leader starts one for every subscribed topic, and
+// their queries together would keep it from its heartbeats.
+const startingMax = 64
+
+// prepare configures the worker's group, if its topic exists.
+func (l *topicWorker) prepare() (exists bool, err error) {
+	if l.ensured == nil || !l.ensured.equal(l.settings.Load()) {
+		if err := l.d.starting.Acquire(l.ctx, 1); err != nil {
+			return false, err
+		}
+		defer l.d.starting.Release(1)
+	}
+	if !l.found && !l.exists() {
+		return false, nil
+	}
+	return true, l.ensure()
 }
 
 // ensure gives the group the settings that its subscriptions request.
