@@ -519,7 +519,7 @@ func TestMaxDeliveries(t *testing.T) {
 	}
 	a.none("t", "g", "Vqs-Max-Messages", "10")
 	// Without dead letters the group is done with it, also where its position comes later.
-	b := open(t, Options{Target: Target{Addr: r.Addr()}, MaxDeliveries: 1})
+	b := open(t, Options{Target: Target{Addr: r.Addr()}, MaxDeliveries: 1, Park: settings.Off})
 	id = b.send("u", "x")
 	b.extend(200, "u", "g", byID(b, "u", id).Receipt, 0)
 	b.status(410, b.byID("u", "g", id))

@@ -24,7 +24,7 @@ const (
 	scratchPrefix = probePrefix + "rehearsal:{"
 	// scratchName is the group, idempotency key and body of a rehearsal's messages.
 	scratchName = "rehearsal"
-	// stepTimeout bounds a step of a rehearsal, and briefly is the delay, lease or retention whose end it awaits.
+	// stepTimeout bounds a step of a rehearsal, and briefly is the delay or lease whose end it awaits.
 	stepTimeout = 20 * time.Second
 	briefly     = 200 * time.Millisecond
 )
@@ -101,8 +101,8 @@ var rehearsalSteps = []struct {
 	}},
 	{"expire", func(r *rehearsal) {
 		r.propose(&proto.Receive{Topic: r.topic, Group: scratchName, Max: 1, Visibility: time.Minute}, errs.OK, 0)
-		id := r.publish(proto.NewMessage{Key: scratchName, Retention: briefly})
-		syncutil.Sleep(r.ctx, 2*briefly)
+		id := r.publish(proto.NewMessage{Key: scratchName, Retention: time.Second})
+		syncutil.Sleep(r.ctx, time.Second+briefly)
 		r.byID(id, errs.MessageNotFound)
 		r.do(func() error { _, err := r.g.expire(r.ctx, task{-sweepSlack, r.topic}); return err })
 		r.check(r.length() == 0, "the expired message was not deleted")

@@ -15,7 +15,7 @@ import (
 func TestReject(t *testing.T) {
 	testenv.Integration(t)
 	target := Target{Addr: redistest.Start(t).Addr()}
-	plain, a := open(t, Options{Target: target}), open(t, Options{Target: target, MaxDeliveries: 3, Park: settings.On})
+	plain, a := open(t, Options{Target: target, Park: settings.Off}), open(t, Options{Target: target, MaxDeliveries: 3, Park: settings.On})
 	const lease, release = "/api/v3/topic/t/consumer/g/lease/", `{"visibilityTimeoutSeconds":0,"release":true,"reason":"no such order"}`
 	deadLetter := func() wire.ParkedMessage {
 		t.Helper()

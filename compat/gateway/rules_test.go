@@ -25,9 +25,11 @@ import (
 
 // policy is a group's settings on a cluster, and the flags of a gateway.
 type policy struct {
-	MaxDeliveries int  `json:"maxDeliveries"`
-	Park          bool `json:"park"`
+	MaxDeliveries int             `json:"maxDeliveries"`
+	Park          settings.Choice `json:"park"`
 }
+
+const on, off = settings.On, settings.Off
 
 // deliveryRules are scenarios of "action => result" lines. See queue.do for the actions.
 var deliveryRules = []struct {
@@ -35,7 +37,7 @@ var deliveryRules = []struct {
 	policy
 	script string
 }{
-	{"a poison message takes no other with it", policy{2, false}, `
+	{"a poison message takes no other with it", policy{2, off}, `
 		send bad b c
 		receive max=10 => bad#1 b#1 c#1
 		pass 90
@@ -47,7 +49,7 @@ var deliveryRules = []struct {
 		pass 90
 		receive
 		lost => max_deliveries=1`},
-	{"retries of a deployment wait their turn too", policy{2, false}, `
+	{"retries of a deployment wait their turn too", policy{2, off}, `
 		send a b deployment=old
 		receive max=10 => a#1 b#1
 		pass 90
@@ -55,12 +57,12 @@ var deliveryRules = []struct {
 		ack a => lease_expired
 		receive max=10 deployment=old => a#2
 		receive max=10 deployment=old => b#2`},
-	{"a message that was never sent costs no delivery", policy{1, false}, `
+	{"a message that was never sent costs no delivery", policy{1, off}, `
 		send a
 		receive => a#1
 		takeback a
 		receive => a#1`},
-	{"a dead letter says how its last delivery ended", policy{2, true}, `
+	{"a dead letter says how its last delivery ended", policy{2, on}, `
 		send a b c
 		receive max=10 => a#1 b#1 c#1
 		release a b c reason=first
@@ -73,17 +75,35 @@ var deliveryRules = []struct {
 		drop a => 1
 		redrive b => 1
 		receive => b#3
-		pass 90000
+		pass 700000
 		parked => b#3 expired (the retention was too short for another delivery)
 		lost => dead_letter_expired=1 dropped=1`},
-	{"a redriven message that nobody receives is parked again", policy{1, true}, `
+	{"a redriven message that nobody receives is parked again", policy{1, on}, `
 		send a retention=600
 		receive => a#1
 		release a reason=no
 		redrive a => 1
-		pass 700
+		pass 700000
 		parked => a#1 expired (no)`},
-	{"each expired message is lost once", policy{}, `
+	{"by default a dead letter outlives only a default retention", policy{MaxDeliveries: 1}, `
+		send a
+		send named retention=600
+		receive max=10 => a#1 named#1
+		release a named reason=no
+		parked => a#1 released (no) named#1 released (no)
+		pass 90000
+		parked => a#1 released (no)
+		ack a => message_not_found
+		lost => dead_letter_expired=1`},
+	{"by default a message that fails until it expires is a dead letter", policy{}, `
+		send a
+		send named retention=600
+		receive max=10 => a#1 named#1
+		release a named reason=no
+		pass 90000
+		parked => a#1 expired (no)
+		lost => expired=1`},
+	{"each expired message is lost once", policy{0, off}, `
 		send leased unread acknowledged retention=600
 		receive lease=3600 => leased#1
 		id acknowledged => acknowledged#1
@@ -92,14 +112,14 @@ var deliveryRules = []struct {
 		lost => expired=2
 		receive
 		lost => expired=2`},
-	{"a lease ends with its message", policy{}, `
+	{"a lease ends with its message", policy{0, off}, `
 		send a retention=600
 		send b
 		receive lease=3600 => a#1
 		receive concurrency=1 => concurrency_limit (retry later)
 		pass 700
 		receive concurrency=1 => b#1`},
-	{"a peek by ID sees the group's state", policy{}, `
+	{"a peek by ID sees the group's state", policy{0, off}, `
 		send a
 		receive => a#1
 		id a lease=0 => leased_elsewhere (retry later)
@@ -108,32 +128,32 @@ var deliveryRules = []struct {
 		id a => a#2
 		ack a
 		id a lease=0 => already_acknowledged`},
-	{"a delayed message belongs to its deployment", policy{}, `
+	{"a delayed message belongs to its deployment", policy{0, off}, `
 		send a delay=600 deployment=old
 		id a deployment=new => message_not_found
 		id a => not_yet_visible (retry later)
 		pass 700
 		receive lease=0 => a#1
 		id a lease=0 => a#1`},
-	{"a message outlives its delay by an hour", policy{}, `
+	{"a message has its default retention after its delay", policy{0, off}, `
 		send a delay=86400
-		pass 89000
+		pass 172000
 		receive lease=0 => a#1
 		pass 2000
 		receive`},
-	{"a duplicate names its original", policy{}, `
+	{"a duplicate names its original", policy{0, off}, `
 		send a b key=k
 		id b => duplicate of a
 		id b lease=0 => duplicate of a
 		receive max=10 => a#1`},
-	{"dead letters are in publish order", policy{1, true}, `
+	{"dead letters are in publish order", policy{1, on}, `
 		send a b c
 		receive max=10 => a#1 b#1 c#1
 		release c reason=no
 		pass 5
 		release b a reason=no
 		parked => a#1 released (no) b#1 released (no) c#1 released (no)`},
-	{"skipped messages keep their order across deployments", policy{}, `
+	{"skipped messages keep their order across deployments", policy{0, off}, `
 		send a deployment=y
 		send b deployment=x
 		send c
@@ -149,7 +169,7 @@ var deliveryRules = []struct {
 		receive max=10 lease=0 => d#2 b#2 a#2 c#2
 		receive deployment=y => d#2
 		receive max=10 => b#2 a#2 c#2`},
-	{"a message trimmed before its delivery is lost", policy{}, `
+	{"a message trimmed before its delivery is lost", policy{0, off}, `
 		send a b c d e f
 		receive => a#1
 		id c => c#1
@@ -162,17 +182,17 @@ var deliveryRules = []struct {
 		lost => removed=3
 		receive
 		lost => removed=3`},
-	{"a delayed message that expires unseen is lost", policy{}, `
+	{"a delayed message that expires unseen is lost", policy{0, off}, `
 		send a b delay=300 retention=600
 		pass 700
 		lost => expired=2
 		receive
 		lost => expired=2`},
-	{"a response holds 7 MiB", policy{}, `
+	{"a response holds 7 MiB", policy{0, off}, `
 		send a b c d e f g h i bytes=1000000
 		receive max=10 => a#1 b#1 c#1 d#1 e#1 f#1 g#1
 		receive max=10 => h#1 i#1`},
-	{"a receive in frames is not limited to ten", policy{2, false}, `
+	{"a receive in frames is not limited to ten", policy{2, off}, `
 		send a b c d e f g h i j k l
 		frames => 12
 		pass 90
@@ -203,7 +223,7 @@ func TestSameAsCluster(t *testing.T) {
 	testenv.Integration(t)
 	rnd := rand.New(rand.NewPCG(testenv.Seed(t), 0))
 	cluster, gateway := clusterBackend(t), gatewayBackend(t)
-	for i, p := range []policy{{}, {1, true}, {2, false}, {2, true}, {3, true}} {
+	for i, p := range []policy{{0, off}, {1, on}, {2, off}, {2, on}, {3, on}} {
 		topic := fmt.Sprint("t", i)
 		c, g := cluster(t, topic, p), gateway(t, topic, p)
 		var trace []string
@@ -341,7 +361,7 @@ func gatewayBackend(t *testing.T) backend {
 	mock := startServerless(t)
 	return func(t *testing.T, topic string, p policy) *queue {
 		registry := prometheus.NewRegistry()
-		o := Options{Target: mock.target, MaxDeliveries: p.MaxDeliveries, Park: settings.Choose(p.Park), Registerer: registry}
+		o := Options{Target: mock.target, MaxDeliveries: p.MaxDeliveries, Park: p.Park, Registerer: registry}
 		mock.databases++
 		o.Target.Database = mock.databases
 		a := openServer(t, o, server.Options{Registerer: registry, Gatherer: registry}, contact.Options{})

@@ -173,7 +173,7 @@ end
 local function unpark(id)
   redis.call('ZREM', parked, id)
   redis.call('ZREM', parkedOrder, padded(id))
-  redis.call('HDEL', why, 'unsettled:' .. id, 'rejected:' .. id)
+  redis.call('HDEL', why, 'unsettled:' .. id, 'rejected:' .. id, 'expired:' .. id, 'spent:' .. id)
 end
 
 -- dueRetries returns up to most IDs by due time. The set sorts equal times by text, with 1-10
@@ -225,8 +225,10 @@ local function outlives(id)
   return not (entry and field(entry[2], 'tercet-named'))
 end
 
--- parkAt makes a message a dead letter as of a time.
-local function parkAt(id, h, at)
+-- parkAt makes a message a dead letter as of a time. The mark of the cause has that time, because
+-- an older gateway's redrive leaves it behind.
+local function parkAt(id, h, at, cause)
+  redis.call('HSET', why, cause .. ':' .. id, number(at))
   if h.expires > 0 and outlives(id) then h.expires = math.max(h.expires, at + deadLetterRetention) end
   save(id, h)
   redis.call('ZADD', parked, at, id)
@@ -238,7 +240,7 @@ end
 
 -- giveUp parks or loses a message that reached the delivery limit at a time.
 local function giveUp(id, h, at)
-  if park then parkAt(id, h, at) else lose(id, h, 'max_deliveries') end
+  if park then parkAt(id, h, at, 'spent') else lose(id, h, 'max_deliveries') end
 end
 
 -- leaseExpired takes the place of the last error if a dead letter's last lease expired.
@@ -249,16 +251,12 @@ local leaseExpired = 'max_deliveries'
 local function parkExpiring(id, h, due)
   if not (park and h.count > 0 and h.expires > 0 and h.expires <= due) then return false end
   if ended(h.expires) and not outlives(id) then return false end
-  parkAt(id, h, math.min(now, h.expires))
+  parkAt(id, h, math.min(now, h.expires), 'expired')
   return true
 end
 
--- reject parks a message whose error is final. The mark has the time, because an older gateway's
--- redrive leaves it behind.
-local function reject(id, h)
-  parkAt(id, h, now)
-  redis.call('HSET', why, 'rejected:' .. id, number(now))
-end
+-- reject parks a message whose error is final.
+local function reject(id, h) parkAt(id, h, now, 'rejected') end
 
 -- retire parks or loses a message whose retention or last lease has ended, as of that moment, and
 -- reports whether one has. Every script calls it before it acts on a message.

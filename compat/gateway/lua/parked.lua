@@ -28,12 +28,13 @@ local function work(id, at)
     return false
   end
   local failure, reason = redis.call('HGET', why, id) or '', 'released'
-  if redis.call('HGET', why, 'rejected:' .. id) == number(at) then
+  local function marked(cause) return redis.call('HGET', why, cause .. ':' .. id) == number(at) end
+  if marked('rejected') then
     reason = 'rejected'
   elseif failure == leaseExpired then
     failure, reason = '', 'lease_expired'
-  elseif h.expires == at + expiredRetention then
-    reason = 'expired'
+  elseif marked('expired') or not marked('spent') and h.expires == at + deadLetterRetention then
+    reason = 'expired' -- up to 0.11.0, only its retention shows this
   end
   -- Up to 0.4.0, the error of a message that reached the limit without one was "max_deliveries".
   local matches = string.find(failure, part, 1, true) or part == 'max_deliveries' and failure == '' and reason ~= 'expired' and reason ~= 'rejected'

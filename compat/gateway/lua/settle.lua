@@ -5,6 +5,15 @@
 local operation, ms, reason, deployment, consumer = ARGV[1], tonumber(ARGV[2]), ARGV[3], ARGV[4], ARGV[5]
 local final = operation == 'reject'
 if final then operation = 'release' end
+
+-- outlived reports whether a dead letter has outlived its message and awaits no result. A consumer
+-- cannot tell it from a message that was deleted.
+local function outlived(id)
+  if not redis.call('ZSCORE', parked, id) or redis.call('HEXISTS', why, 'unsettled:' .. id) == 1 then return false end
+  local entry = redis.call('XRANGE', stream, id, id)[1]
+  return entry and ended(expiry(entry[2]))
+end
+
 local codes, limit = {}, 0
 local ids, acked, seen = {}, {}, {}
 for i = 6, #ARGV, 3 do ids[#ids + 1] = ARGV[i] end
@@ -22,7 +31,7 @@ for i = 6, #ARGV, 3 do
   local h = read(known[n])
   if h and retire(id, h) then deadlines[n] = false end
   local code = 'ok'
-  if not h or h.ahead == 2 or deployment ~= '' and h.deployment ~= deployment then
+  if not h or h.ahead == 2 or deployment ~= '' and h.deployment ~= deployment or not deadlines[n] and outlived(id) then
     code = 'gone'
   elseif h.count % 2 ^ 24 ~= count or h.granted % 2 ^ 40 ~= since then
     code = 'stale'
