@@ -233,7 +233,7 @@ func TestInitHelper(t *testing.T) {
 		"NODE_ENV=production", "PREFIXES="+string(encoded), fmt.Sprint("CLOSED_URL=http://localhost:", harness.FreePorts(t, 1)))
 	out := p.run("export TERCET_TOKEN=$(tercet token create root --scope admin,publish,receive --allow-open-valkey)",
 		"export PUBLISH_TOKEN=$(tercet token create sender --scope publish)", "node --test --test-reporter=tap helper.test.js")
-	if !strings.Contains(out, "\n# pass 11\n") {
+	if !strings.Contains(out, "\n# pass 10\n") {
 		t.Error(out)
 	}
 }

@@ -66,12 +66,11 @@ func TestProductionChecklist(t *testing.T) {
 		return out
 	}
 
-	must("group create jobs workers --max-deliveries 5")
 	endpoint := httptest.NewServer(nil)
 	defer endpoint.Close()
 	hook := endpoint.URL
 	must("subscription create orders --group billing --url " + hook)
-	fails("backup manifests metrics parking peer-tls tokens valkey-users")
+	fails("backup manifests metrics peer-tls tokens valkey-users")
 	must("doctor")
 
 	key, err := age.GenerateX25519Identity()
@@ -79,8 +78,7 @@ func TestProductionChecklist(t *testing.T) {
 		t.Fatal(err)
 	}
 	must("backup create", filepath.Join(dir, "backup"), "--encrypt-to", key.Recipient().String())
-	must("apply", "-f", write("shop.yaml", "source: shop\nsubscriptions: [{topic: orders, consumerGroup: billing, park: true, url: "+hook+"}]"))
-	must("group set jobs workers --park --parked-retention 168h")
+	must("apply", "-f", write("shop.yaml", "source: shop\nsubscriptions: [{topic: orders, consumerGroup: billing, url: "+hook+"}]"))
 	scraper := c.Nodes[1].NewClient()
 	defer scraper.Close()
 	scraper.Do(t.Context(), "GET", "/metrics/topics?match=*", nil, nil)

@@ -123,10 +123,11 @@ class Options(unittest.TestCase):
         self.assertEqual(flush_outbox(connect).refused, [])
         got = list(stored(topic))
         want = {"payload": PAYLOAD, "contentType": "application/json", "headers": {}}
-        want |= {"deploymentId": None, "delaySeconds": 0, "retentionSeconds": 86400}
+        want |= {"deploymentId": None, "delaySeconds": 0}
         want |= row.get("stored", {})
         if way is in_transaction and got:
             short_by = want["delaySeconds"] - got[0]["delaySeconds"]
             if 0 < short_by <= time.monotonic() - began:
                 want["delaySeconds"] -= short_by
+        want.setdefault("retentionSeconds", want["delaySeconds"] + 86400)
         self.assertEqual(got, [] if row.get("refused") else [want])

@@ -25,7 +25,7 @@ var exemptions = map[string]string{
 		"topic pause, topic resume, group pause, group resume",
 	"repeats requests that have actions":       "POST C/extend",
 	"needs a host that `setup` has configured": "backup now, restart",
-	"sent by the product itself":               "PUT /v1/backup/last, POST /v1/regions/{region}/refresh",
+	"sent by the product itself":               "PUT /v1/backup/last, POST /v1/declarations, POST /v1/regions/{region}/refresh",
 	"the nodes run without TLS": "POST /v1/cluster/authority/rotate, POST /v1/cluster/tokens, DELETE /v1/cluster/tokens/{id}, " +
 		"cluster authority rotate, cluster token create, cluster token revoke, cluster init, cluster finish, cluster renew, cluster change, cluster restore, setup",
 	"the model has a fixed number of zones": "DELETE /v1/cluster/members/{id}, PUT /v1/cluster/zones, cluster remove, cluster zones",

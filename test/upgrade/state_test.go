@@ -258,7 +258,9 @@ func differences(path string, want, got any) (all []string) {
 			return all
 		}
 	default:
-		if want == got {
+		// Levels below 10 cannot tell a `park` that is off from one that is not set.
+		unset := strings.HasSuffix(path, ".park") && (want == false && got == nil || want == "no" && got == "default")
+		if want == got || unset {
 			return nil
 		}
 	}

@@ -180,7 +180,8 @@ func specFields(doc map[string]any, path string, v any, depth int) (fields []str
 				fields = append(fields, fmt.Sprint(path, "=", choice))
 			}
 		case "type":
-			if value == "boolean" && object["enum"] == nil {
+			types, _ := value.([]any)
+			if slices.Contains(append(types, value), "boolean") && object["enum"] == nil {
 				fields = append(fields, path+"=true", path+"=false")
 			}
 		case "items":

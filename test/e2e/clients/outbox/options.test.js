@@ -48,13 +48,12 @@ for (const [entry, define] of Object.entries({ "a worker's topic": topic, "a pus
         else for (let i = 0; i < (once ? 2 : 1); i++) await send(jobs, options);
         const got = await storedBy(jobs);
         const usual = { payload: PAYLOAD, contentType: "application/json", headers: {}, deploymentId: undefined };
-        const message = { ...usual, delaySeconds: 0, retentionSeconds: 86_400, ...want };
+        const message = { ...usual, delaySeconds: 0, ...want };
         if (way === "sendInTransaction") {
           const shortBy = message.delaySeconds - got[0]?.delaySeconds;
           if (shortBy > 0 && shortBy <= (performance.now() - began) / 1000) message.delaySeconds -= shortBy;
-        } else if (define === push.topic && !options.retentionSeconds) {
-          message.retentionSeconds += message.delaySeconds;
         }
+        message.retentionSeconds ??= message.delaySeconds + 86_400;
         assert.deepEqual({ [way]: got }, { [way]: refused ? [] : [message] });
       }
     });
