@@ -92,6 +92,9 @@ func (g *Gateway) parked(ctx context.Context, c *proto.Parked, operation, deploy
 			if err := tuple.Of(parts[5:], nil).Scan("the dead letter script", &p.Error, &reason); err != nil {
 				return err
 			}
+			if p.Delivery.Count == 0 { // its only lease was taken back
+				p.Error = "expired before its first delivery"
+			}
 			p.Reason, p.Error = parkReasons[reason].code, cmp.Or(p.Error, parkReasons[reason].text)
 			rows = append(rows, p)
 		}

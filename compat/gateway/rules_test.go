@@ -223,7 +223,7 @@ func TestSameAsCluster(t *testing.T) {
 	testenv.Integration(t)
 	rnd := rand.New(rand.NewPCG(testenv.Seed(t), 0))
 	cluster, gateway := clusterBackend(t), gatewayBackend(t)
-	for i, p := range []policy{{0, off}, {1, on}, {2, off}, {2, on}, {3, on}} {
+	for i, p := range []policy{{0, off}, {1, on}, {2, off}, {2, on}, {3, on}, {}, {MaxDeliveries: 2}} {
 		topic := fmt.Sprint("t", i)
 		c, g := cluster(t, topic, p), gateway(t, topic, p)
 		var trace []string
@@ -341,6 +341,7 @@ func clusterBackend(t *testing.T) backend {
 		q := newQueue(&api{t: t, url: h.URL, client: h.Client()}, node, topic)
 		settings, _ := json.Marshal(p)
 		q.admin("PATCH", "", string(settings), new(any))
+		q.admin("PATCH", "", `{"parkedUndeliveredBytesMax":1}`, new(any)) // a gateway keeps only what it has delivered
 		q.pass = func(d time.Duration) {
 			q.propose(&proto.Advance{By: d})
 			q.propose(&proto.Advance{By: time.Millisecond}) // Delayed messages become visible with the next log entry.

@@ -246,10 +246,10 @@ end
 -- leaseExpired takes the place of the last error if a dead letter's last lease expired.
 local leaseExpired = 'max_deliveries'
 
--- parkExpiring parks a message that was delivered without success and expires by the time due, and
+-- parkExpiring parks a message that was leased without success and expires by the time due, and
 -- reports whether it did.
 local function parkExpiring(id, h, due)
-  if not (park and h.count > 0 and h.expires > 0 and h.expires <= due) then return false end
+  if not (park and h.expires > 0 and h.expires <= due) then return false end
   if ended(h.expires) and not outlives(id) then return false end
   parkAt(id, h, math.min(now, h.expires), 'expired')
   return true
