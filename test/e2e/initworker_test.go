@@ -55,7 +55,7 @@ func TestWorkersPage(t *testing.T) {
 				t.Errorf("exit %d, %v\n%s", code, err, worker.Log())
 			}
 			state := p.run("tercet topic show orders -o json", "tercet group show orders process-order -o json")
-			for _, want := range []string{`"retentionDefaultSeconds":604800`, `"maxDeliveries":32`, `"park":true`, `"acknowledged":1`} {
+			for _, want := range []string{`"retentionDefaultSeconds":604800`, `"maxDeliveries":32`, `"park":null`, `"acknowledged":1`} {
 				if !strings.Contains(state, want) {
 					t.Errorf("want %s in %s", want, state)
 				}

@@ -129,7 +129,7 @@ var actions = []*action{
 	{name: "remove-cell", world: (*world).removeCell, weight: 3, alone: true, params: "by=force|force|drain returns=|1", shapes: celled,
 		covers: "POST /v1/cells/{id}/remove, cell remove"},
 	{name: "configure-gateways", world: (*world).configureGateways, always: true, alone: true, shapes: "gateway",
-		params: "maxDeliveries=0|1|2|2|3 park=0|1"},
+		params: "maxDeliveries=0|1|2|2|3 park=0|1|2"},
 
 	// Accidents.
 	{name: "kill", world: (*world).kill, sudden: true, weight: 4, always: true, params: anyNode + "|majority|all [restart=1] [gently=1]"},

@@ -146,9 +146,9 @@ func (a *app) deadLetters(x args) {
 	g := a.group(x["group"])
 	answer := a.call("POST "+a.groupPath(g)+"/parked/"+cmp.Or(x["do"], "redrive"), object{"all": true})
 	var changed wire.ParkedChanged
-	g.redriven = g.redriven || g.parks && (!decode(answer, &changed) || changed.Count > 0)
+	g.redriven = g.redriven || !decode(answer, &changed) || changed.Count > 0
 	for _, m := range a.messages {
-		if x["do"] == "drop" && answer.Outcome != harness.No && g.parks {
+		if x["do"] == "drop" && answer.Outcome != harness.No {
 			g.fate(m).excuses = append(g.fate(m).excuses, "dropped")
 		}
 	}

@@ -148,9 +148,7 @@ func (a *app) probe() (rule string, err error) {
 
 func (a *app) drain() {
 	for _, g := range a.groups {
-		if g.parks {
-			a.deadLetters(args{"group": g.name})
-		}
+		a.deadLetters(args{"group": g.name})
 		if g.unseen > 0 {
 			a.readGroup(g, "0", len(a.messages))
 		}

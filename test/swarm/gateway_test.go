@@ -5,6 +5,7 @@ import (
 	"net"
 	"strings"
 
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/testing/faultproxy"
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/test/harness"
@@ -52,8 +53,11 @@ func (w *world) configureGateways(x args) {
 		w.stop(n, true)
 	}
 	limit := uint64(x.int("maxDeliveries"))
-	flags := map[string]uint64{"maxDeliveries": limit, "park": min(uint64(x.int("park")), limit)}
-	w.upstream.flags = []string{fmt.Sprint("--max-deliveries=", limit), fmt.Sprint("--park=", flags["park"] > 0)}
+	flags := map[string]uint64{"maxDeliveries": limit, "park": uint64(x.int("park"))}
+	w.upstream.flags = []string{fmt.Sprint("--max-deliveries=", limit)}
+	if park := settings.Choice(flags["park"]); park != settings.Unset {
+		w.upstream.flags = append(w.upstream.flags, "--park="+park.String())
+	}
 	w.eachApp(func(a *app) {
 		a.flags = flags
 		for _, g := range a.groups {

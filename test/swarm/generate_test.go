@@ -28,6 +28,9 @@ var settingTables = map[string]settings.Table{
 	"@topic": settings.Topics, "@group": settings.Groups, "@subscription": settings.Subscriptions(),
 }
 
+// parkOff is the argument for park: false.
+const parkOff = "2"
+
 type parameter struct {
 	name     string
 	values   []string
@@ -66,6 +69,8 @@ func settingValues(s *settings.Setting) []string {
 	switch s.Type {
 	case settings.Bool, settings.TopicName:
 		return []string{"0", "1", "1", "1"}
+	case settings.Optional:
+		return []string{"0", "1", "1", parkOff}
 	case settings.Deployment, settings.Deployments:
 		return []string{"0", "blue"}
 	}
@@ -105,6 +110,9 @@ func newProfile(rng *rand.Rand, shape string, app bool) (p profile) {
 		for _, param := range a.parameters() {
 			if _, drawn := enabled[param.name]; !drawn {
 				enabled[param.name] = rng.IntN(3) == 0 && (shape != "gateway" || !slices.Contains(gatewayLacks, param.name))
+			}
+			if shape == "upgrade" && param.name == "park" { // the release has no third state
+				param.values = []string{"1"}
 			}
 			if !param.optional || enabled[param.name] {
 				v := param.values

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/test/harness"
 )
@@ -86,9 +87,11 @@ type group struct {
 	late bool
 	// restarted is set once a push may arrive from before a seek or deletion.
 	restarted bool
-	// fewest is the lowest delivery limit that it may have had. It may have parked or dropped then.
-	fewest       uint64
-	parks, drops bool
+	// fewest is the lowest delivery limit that it may have had. drops is set if it may have had no dead letters then.
+	fewest uint64
+	drops  bool
+	// parksUnset is set if an unset park surely keeps dead letters.
+	parksUnset bool
 	// announcing is set while it surely has a deadLetterTopic.
 	announcing *announcing
 	// unseen counts the receives whose messages may have been leased and not returned.
@@ -117,6 +120,8 @@ type model struct {
 	groups   map[string]*group
 	// flags are the settings that a gateway gives to every group.
 	flags map[string]uint64
+	// upgrading is set if the cluster began at the released feature level.
+	upgrading bool
 	// dropped is set once the topic may have removed acknowledged messages.
 	dropped bool
 	// unanswered is set while a destructive request that got no response may still be running.
@@ -141,7 +146,7 @@ func (t *model) applies(rule string, precondition bool) bool {
 func (t *model) group(name string) *group {
 	name = cmp.Or(name, "a")
 	if t.groups[name] == nil {
-		t.groups[name] = &group{name: name, config: config{}, fates: map[*message]*fate{}}
+		t.groups[name] = &group{name: name, config: config{}, fates: map[*message]*fate{}, parksUnset: !t.upgrading}
 		t.groups[name].configure(t.flags, harness.OK)
 	}
 	return t.groups[name]
@@ -324,13 +329,23 @@ func (g *group) configure(numbers map[string]uint64, o harness.Outcome) {
 		g.config.set(name, n, o)
 	}
 	for _, f := range g.fates {
-		f.failed = f.failed && g.config.limit("park") > 0
+		f.failed = f.failed && g.insists()
 	}
-	g.recent, g.parks = nil, g.parks || g.config.may("park")
+	g.recent = nil
 	// A subscription's limit may rely on the group's park.
 	for _, limit := range append([]uint64{g.fewest}, g.config.values("maxDeliveries")...) {
-		g.limitDeliveries(limit, g.config.limit("park") > 0)
+		g.limitDeliveries(limit, g.parks())
 	}
+}
+
+// insists reports whether park is surely true, so that dead letters outlive a named retention.
+func (g *group) insists() bool {
+	return !slices.ContainsFunc(g.config.values("park"), func(v uint64) bool { return settings.Choice(v) != settings.On })
+}
+
+// parks reports whether the group surely keeps dead letters.
+func (g *group) parks() bool {
+	return g.insists() || g.parksUnset && !slices.Contains(g.config.values("park"), uint64(settings.Off))
 }
 
 // limitDeliveries records that a delivery limit may apply. parked says that it surely has park.
@@ -348,9 +363,7 @@ func (t *model) reasons(g *group, m *message) []string {
 		if !f.failed {
 			all = append(all, "expired")
 		}
-		if g.parks {
-			all = append(all, "dead_letter_expired")
-		}
+		all = append(all, "dead_letter_expired")
 		if m.unordered && (m.id == "" || m.delay >= m.shortest) {
 			all = append(all, unowed) // it never reached the groups
 		}
@@ -381,7 +394,7 @@ func (g *group) maySetAside(m *message) bool {
 
 // mayBeGivenUp reports whether a group may have parked or dropped a message that has not expired.
 func (g *group) mayBeGivenUp(m *message) bool {
-	return g.mayBeExhausted(m) || g.parks && g.fate(m).rejected
+	return g.mayBeExhausted(m) || g.fate(m).rejected
 }
 
 func (g *group) mayBeExhausted(m *message) bool {
@@ -390,7 +403,7 @@ func (g *group) mayBeExhausted(m *message) bool {
 
 // attempted records that an HTTP consumer has got a message.
 func (t *model) attempted(g *group, m *message) {
-	if g.config.limit("park") > 0 && !t.mayHaveExpired(m) && !t.unanswered && !t.lagging && !(g.pushed && g.restarted) {
+	if g.insists() && !t.mayHaveExpired(m) && !t.unanswered && !t.lagging && !(g.pushed && g.restarted) {
 		g.fate(m).failed = true
 	}
 }

@@ -43,6 +43,9 @@ const failuresMax, failuresOfMessageMax = 60, 6
 func subscriptionSettings(x args) args {
 	x = maps.Clone(x)
 	maps.DeleteFunc(x, func(name, value string) bool { return value == "0" && settings.Groups.Find(name) != nil })
+	if x["park"] == parkOff { // the model knows that only of groups
+		delete(x, "park")
+	}
 	if x.has("parkedRetentionSeconds") {
 		x["park"] = "1"
 	}
@@ -96,8 +99,8 @@ func (a *app) newEndpoint(x args) (*endpoint, object) {
 		}
 	}
 	a.endpoints = append(a.endpoints, e)
-	g.pushed, g.parks = true, g.parks || x.has("park")
-	g.limitDeliveries(numbers["maxDeliveries"], x.has("park") || g.config.limit("park") > 0)
+	g.pushed = true
+	g.limitDeliveries(numbers["maxDeliveries"], x.has("park") || g.parks())
 	return e, fields
 }
 

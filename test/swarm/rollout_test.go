@@ -118,7 +118,7 @@ func (a *app) deploy(x args) {
 // deployments' IDs, so the request names its own.
 func (a *app) handOver(deployment string) {
 	for _, g := range a.groups {
-		g.redriven = g.redriven || g.parks
+		g.redriven = true
 	}
 	a.call("POST /v1/deployments/"+deployment+"/hand-over?application="+a.topic, nil)
 }

@@ -39,9 +39,9 @@ func (t *model) forbidsLease(g *group, m *message, began instant) (rule, why str
 		return "removed", "despite its " + m.removed
 	case f.final:
 		return "redelivered", "after a confirmed acknowledgement"
-	case t.clock.atMost(f.leased) < f.lease && (!g.parks || !t.mayHaveExpired(m)): // expiry ends a lease
+	case t.clock.atMost(f.leased) < f.lease && (!g.redriven || !t.mayHaveExpired(m)): // expiry ends a lease
 		return "lease", "during another lease"
-	case !g.parks && m.stored() && began.atLeast(m.returned) > m.longest:
+	case !g.redriven && m.stored() && began.atLeast(m.returned) > m.longest:
 		return "retention", "after its retention"
 	case t.config.limit("paused")+g.config.limit("paused") > 0:
 		return "paused", "while paused"

@@ -111,6 +111,7 @@ func newWorld(r *verdict, s scenario) *world {
 	for _, topic := range topics {
 		if topic != "" && w.apps[topic] == nil {
 			w.apps[topic] = &app{w: w, model: newModel(topic, &w.clock, r), routes: map[string]bool{}}
+			w.apps[topic].upgrading = w.shape == "upgrade"
 		}
 	}
 	w.endpoints = httptest.NewServer(w)
