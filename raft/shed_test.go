@@ -31,11 +31,16 @@ func TestUndeliveredDeadLettersGiveWayOnAFillingDisk(t *testing.T) {
 	if g := group(); g.ParkedUndelivered != letters {
 		t.Fatalf("before the disk fills: %+v", g)
 	}
-	const room, capacity = letters * size / 2, 1 << 30
+	const room = letters * size / 2
+	capacity := int64(1 << 30)
 	m.logs[filling].SetCapacity(capacity)
-	free, reserved := c.node(filling).space()
-	m.logs[filling].SetCapacity(capacity - free + reserved + room)
-	c.eventually("dead letters to be shed", func() bool { return group().ParkedUndeliveredBytes <= room })
+	c.eventually("dead letters to be shed", func() bool {
+		// The disk shrinks by what checkpoints free meanwhile.
+		free, reserved := c.node(filling).space()
+		capacity -= free - reserved - room
+		m.logs[filling].SetCapacity(capacity)
+		return group().ParkedUndeliveredBytes <= room
+	})
 	if g := group(); g.Parked == 0 || g.Lost.Total() != uint64(letters-g.Parked) {
 		t.Errorf("%d are left, and %d counted as lost", g.Parked, g.Lost.Total())
 	}

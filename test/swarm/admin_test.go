@@ -85,7 +85,11 @@ func (a *app) inspect(args) {
 			ofDeployments := s.Type == settings.Deployment || s.Type == settings.Deployments
 			judged := !ofDeployments && !a.unanswered
 			a.applies("setting", judged && c.may(s.Name))
-			if got := number(s.Get(shown)); judged && !slices.Contains(c.values(s.Name), got) {
+			got := number(s.Get(shown))
+			if a.upgrading && s.Type == settings.Optional && settings.Choice(got) == settings.Off {
+				got = 0 // the release shows false for unset
+			}
+			if judged && !slices.Contains(c.values(s.Name), got) {
 				a.violate("setting", "%s shows %s %d, want one of %v", of, s.Name, got, c.values(s.Name))
 			}
 		}
@@ -164,6 +168,7 @@ func (a *app) undelay(x args) {
 		if x["do"] == "move" {
 			m.delay = 0
 			a.call("PATCH "+path, object{"delaySeconds": 0})
+			m.longest += a.clock.atMost(m.sent) // its retention may count from now
 		} else if o := a.call("DELETE "+path, nil).Outcome; o != harness.No {
 			if m.excuses = append(m.excuses, unowed); o == harness.OK {
 				m.removed = "cancellation"

@@ -92,6 +92,8 @@ type group struct {
 	drops  bool
 	// parksUnset is set if an unset park surely keeps dead letters.
 	parksUnset bool
+	// applied has the settings that a manifest may have set.
+	applied []string
 	// announcing is set while it surely has a deadLetterTopic.
 	announcing *announcing
 	// unseen counts the receives whose messages may have been leased and not returned.
@@ -166,11 +168,12 @@ func (t *model) add(x args, fallback time.Duration) *message {
 		for _, most := range t.config.values("retentionMaxSeconds") {
 			retention := min(cmp.Or(seconds(x.int("retention")), seconds(usual), fallback), cmp.Or(seconds(most), forever))
 			m.shortest, m.longest = min(m.shortest, retention), max(m.longest, retention)
-			if !x.has("retention") && x.has("delay") { // the current release keeps it beyond its delay
-				m.longest = max(m.longest, min(m.delay+min(retention, time.Hour), cmp.Or(seconds(most), forever)))
+			if !x.has("retention") { // a default retention counts from the end of the delay
+				m.longest = max(m.longest, min(m.delay+retention, cmp.Or(seconds(most), forever)))
 			}
 		}
 	}
+	m.longest = max(m.longest, m.delay+limits.RetentionAfterDelay)
 	t.chooseIdempotencyKey(m, x["once"])
 	if t.unanswered || m.original != nil {
 		m.excuses = append(m.excuses, unowed)

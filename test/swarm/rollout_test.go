@@ -53,6 +53,11 @@ func (a *app) deploy(x args) {
 	maps.Copy(own, at["entry"])
 	maps.Copy(own, at["trigger"])
 	groupFields, groupNumbers := chosen(settings.Groups, at["groups"])
+	for _, g := range a.groups {
+		for _, name := range g.applied { // a manifest that lacks it resets it
+			g.configure(map[string]uint64{name: 0}, harness.Unknown)
+		}
+	}
 	lists := map[string][]object{}
 	for name := range strings.SplitSeq(cmp.Or(x["groups"], "a"), ",") {
 		if len(at["api"]) > 0 {
@@ -63,6 +68,7 @@ func (a *app) deploy(x args) {
 			groupFields["topic"], groupFields["name"] = a.topic, name
 			lists["groups"] = append(lists["groups"], maps.Clone(groupFields))
 			a.group(name).configure(groupNumbers, harness.Unknown) // pushes may overtake the command's exit
+			a.group(name).applied = slices.AppendSeq(a.group(name).applied, maps.Keys(groupNumbers))
 		}
 		own["group"] = name
 		e, fields := a.newEndpoint(own)

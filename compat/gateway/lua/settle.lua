@@ -9,7 +9,7 @@ if final then operation = 'release' end
 -- outlived reports whether a dead letter has outlived its message and awaits no result. A consumer
 -- cannot tell it from a message that was deleted.
 local function outlived(id)
-  if not redis.call('ZSCORE', parked, id) or redis.call('HEXISTS', why, 'unsettled:' .. id) == 1 then return false end
+  if not redis.call('ZSCORE', parked, id) or redis.call('HGET', why, 'unsettled:' .. id) then return false end
   local entry = redis.call('XRANGE', stream, id, id)[1]
   return entry and ended(expiry(entry[2]))
 end
