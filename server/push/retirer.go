@@ -112,7 +112,9 @@ func (r *retirer) examine(ctx context.Context, c *catalog, m member, w *watch, n
 	}
 	left, usage, err := r.d.workOf(ctx, c, m)
 	if err == nil {
-		err = r.d.follow(ctx, c, m, left.Groups)
+		// A group without work would get a subscription again after each retirement.
+		working := slices.DeleteFunc(slices.Clone(left.Groups), func(g wire.DrainGroup) bool { return !g.HasWork() })
+		err = r.d.follow(ctx, c, m, working)
 	}
 	if err != nil {
 		return 0, err

@@ -308,11 +308,11 @@ func TestCountersOutliveADrainedCell(t *testing.T) {
 	root.consume("t", "g")
 	root.publish("t", "unread")
 	root.move("t", 1)
-	root.advance(25)
+	root.advance(9 * 24) // beyond the retention of the message and of its dead letter
 	root.awaitDrained("t")
 	for cell := range 2 {
 		g := in.at(cell).group("t", "g")
-		equal(t, "lost and acknowledged", [2]uint64{g.LostByReason["expired"], g.Acknowledged}, [2]uint64{1, 1})
+		equal(t, "lost and acknowledged", [2]uint64{g.LostByReason["dead_letter_expired"], g.Acknowledged}, [2]uint64{1, 1})
 		equal(t, "published", parse[wire.Topic](in.at(cell).ok("GET /v1/topics/t", "")).Published, 2)
 	}
 }
@@ -320,7 +320,7 @@ func TestCountersOutliveADrainedCell(t *testing.T) {
 func TestRestoredCellIsCountedOnce(t *testing.T) {
 	in := start(t, 1, 1, 1)
 	root := in.at(0)
-	root.ok("PUT /v1/topics/t/groups/g", "{}")
+	root.ok("PUT /v1/topics/t/groups/g", `{"settings":{"park":false}}`)
 	root.ok("POST /v1/topics/t/spread", "")
 	for _, body := range []string{"read", "unread"} {
 		root.consume("t", "g")

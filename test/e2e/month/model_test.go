@@ -58,6 +58,7 @@ type message struct {
 	unrouted, orphan bool
 	// poison makes its first run fail.
 	poison      bool
+	pushed      bool
 	due, expiry time.Duration
 	state       string
 	// runs names the release of each handler run.
@@ -81,7 +82,7 @@ type model struct {
 
 func (m *model) send(from *release, topic string, delay time.Duration, poison bool) {
 	x := &message{from: from.pin, topic: topic, group: from.groups[topic], poison: poison, state: waiting,
-		due: m.now + delay, expiry: m.now + max(day, delay+time.Hour)}
+		due: m.now + delay, expiry: m.now + delay + day}
 	_, subscribed := from.pin.subscriptions[topic]
 	switch {
 	case topic == polledTopic:
@@ -132,7 +133,7 @@ func (m *model) heir(d *deployment, topic string) (heir *release) {
 func (m *model) redrive(d *deployment, handOver bool) (n int) {
 	d.handedOver = d.handedOver || handOver
 	for _, x := range m.messages {
-		if x.from == d && x.state == parked && (!handOver || m.heir(d, x.topic) != nil) {
+		if x.from == d && x.state == parked && x.topic != polledTopic && (!handOver || m.heir(d, x.topic) != nil) {
 			x.state, n = waiting, n+1
 			m.seen["redriven"]++
 		}
@@ -153,7 +154,7 @@ func (m *model) poll(r *release) (n int) {
 
 func (m *model) hasWork(d *deployment, topics ...string) bool {
 	return slices.ContainsFunc(m.messages, func(x *message) bool {
-		return x.from == d && x.open() && !x.unrouted && (topics == nil || slices.Contains(topics, x.topic))
+		return x.from == d && (x.state == waiting || x.state == parked && x.pushed) && !x.unrouted && (topics == nil || slices.Contains(topics, x.topic))
 	})
 }
 
@@ -190,9 +191,11 @@ func (m *model) settle() {
 		case x.state == parked && x.expiry <= m.now:
 			x.state = deadLetterExpired
 		case x.state != waiting:
-		case x.expiry <= m.now && (x.unrouted || x.orphan || x.topic == polledTopic):
+		case x.expiry <= m.now && x.unrouted:
 			x.state = expired
 			m.seen["expired"]++
+		case x.expiry <= m.now && (x.orphan || x.topic == polledTopic):
+			x.state, x.expiry = parked, m.now+7*day
 		case x.expiry <= m.now:
 			m.park(x)
 			m.seen["parked undelivered"]++
@@ -204,7 +207,7 @@ func (m *model) settle() {
 
 func (m *model) push(x *message, to address) {
 	code := m.hosts[to.host]
-	if code.files[x.topic] != to.file {
+	if x.pushed = true; code.files[x.topic] != to.file {
 		m.park(x)
 		return
 	}
