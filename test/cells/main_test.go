@@ -118,8 +118,11 @@ func (in *installation) cut(cell int, others ...int) {
 // save backs up all cells, and returns the directory.
 func (in *installation) save() string {
 	in.t.Helper()
-	dir := in.t.TempDir()
-	in.at(0).cli("", "backup create --allow-plaintext "+dir)
+	dir, command := in.t.TempDir(), "backup create "
+	if in.at(0).Binary == harness.Binary(in.t) { // no release has the flag
+		command += "--allow-plaintext "
+	}
+	in.at(0).cli("", command+dir)
 	return dir
 }
 

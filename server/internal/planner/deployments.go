@@ -97,12 +97,12 @@ func (r *Routing) Deployment(left *wire.DeploymentDrain) (findings []wire.Findin
 		s := r.handler(g.Topic, g.ConsumerGroup, id)
 		switch {
 		case s == nil && d != nil && !d.Takes(g.Topic, g.ConsumerGroup):
-			if d.PrunedAt > 0 {
+			if d.PrunedAt > 0 && g.HasWork() {
 				findings = append(findings, polled(id, g, d.HandOver || app.HandOver || left.State == wire.DeploymentRetired))
 			}
 		case !r.works(s):
 			findings = append(findings, r.unpushed(id, g, wire.DescribeGroups(g)))
-		case s.Retiring && g.Parked > 0:
+		case s.Retiring && g.Parked > g.ParkedUndelivered:
 			f := groupFinding(wire.FindingKeepRunning, id, g)
 			f.Message = fmt.Sprintf("dead letters keep %s from retiring: %s", id, wire.DescribeGroups(g))
 			f.Fix = r.rerouteFix(id, g) + ", or drop them; see " + shell.Code("tercet parked list %s %s", g.Topic, label(g.ConsumerGroup))

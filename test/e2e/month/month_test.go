@@ -74,7 +74,7 @@ func (m *month) run() {
 		m.act()
 	}
 	m.deploy(m.current, true)
-	m.wait(600)
+	m.wait(1000) // until the last dead letter has expired
 	m.wait(200)
 	m.wait(10)
 	for _, d := range m.deployments {
