@@ -193,10 +193,11 @@ func rejected(r *rig) {
 // A final error makes a dead letter at once. A group without dead letters retries the message instead of dropping it.
 func finalError(r *rig) {
 	id := r.publish(0)
+	r.setGroup(api.Settings{"park": false})
 	r.startWorker(settings{})
 	r.expect(id, 1).fail("final: too early")
 	second := r.expect(id, 2)
-	r.setGroup(api.Settings{"park": true})
+	r.setGroup(api.Settings{"park": nil})
 	second.fail("final: no such order")
 	if got := r.awaitState(id, "parked"); got.Deliveries != 2 || !strings.Contains(got.LastError, "no such order") {
 		r.Errorf("%+v", got)
