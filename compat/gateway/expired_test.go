@@ -80,7 +80,7 @@ func TestResultAfterTheRetention(t *testing.T) {
 	a.sweep("t")
 	a.ack(204, "t", "g", afterSweep)
 	a.extend(200, "t", "g", failed, 0)
-	a.ack(409, "t", "g", failed)
+	a.ack(404, "t", "g", failed)
 	a.status(200, a.call("POST", "/v1/topics/t/groups/g/parked/redrive", `{"all":true}`, "Content-Type", "application/json"))
 	a.ack(204, "t", "g", a.one("t", "g", "failed").Receipt)
 	a.none("t", "g")

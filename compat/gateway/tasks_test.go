@@ -65,7 +65,7 @@ func TestQuietTopics(t *testing.T) {
 		})
 	}
 	testenv.Until(t, "the tasks to be done", func() error {
-		if got := r.Do("ZRANGE", tasksKey, "0", "-1"); got != (task{limits.RetentionDefault, "delayed"}).String() {
+		if got := r.Do("ZRANGE", tasksKey, "0", "-1"); got != (task{sweepAge(time.Hour + limits.RetentionDefault), "delayed"}).String() {
 			return fmt.Errorf("left: %s, want the end of the delayed message alone", got)
 		}
 		return nil

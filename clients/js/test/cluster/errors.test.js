@@ -63,9 +63,14 @@ test("a batch is refused as a whole", (t) => forEachCode(t, (row) => [asResponse
 }));
 
 test("a batch of outbox rows is refused as a whole", (t) => forEachCode(t, (row) => [asResponse(row)], async (row, { name }) => {
-  const { sent, refused } = await sendRows(name, outboxRows(4));
+  // A call ends after 2 s, and the relay goes on with the other rows.
+  let [sent, refused, failure] = [0, 0];
+  while (sent + refused < 4 && !failure) {
+    const outcome = await sendRows(name, outboxRows(4).slice(sent + refused));
+    [sent, refused, failure] = [sent + outcome.sent.length, refused + outcome.refused.size, outcome.failure];
+  }
   const want = row.batch === "split" ? [4, 0] : [0, row.relay === "refused" ? 4 : 0];
-  assert.deepEqual([row.code, sent.length, refused.size], [row.code, ...want]);
+  assert.deepEqual([row.code, sent, refused], [row.code, ...want]);
 }));
 
 test("the cluster's hint reaches a lone send and a batch", async () => {
