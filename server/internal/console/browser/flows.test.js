@@ -286,7 +286,7 @@ test("a key rate is set in the form, and the group says that it is limited", asy
 test("a group shows its lost messages and what its subscription overrides", async (t) => {
   const endpoint = createServer((_, response) => response.end()).listen(0, "127.0.0.1");
   t.after(() => endpoint.close().closeAllConnections());
-  await api("PUT", "/v1/topics/mail/groups/smtp", { settings: { maxDeliveries: 1 } });
+  await api("PUT", "/v1/topics/mail/groups/smtp", { settings: { maxDeliveries: 1, park: false } });
   await send("mail", "x");
   const [{ receiptHandle }] = await receive("mail", "smtp", 1);
   await api("PATCH", `/api/v3/topic/mail/consumer/smtp/lease/${receiptHandle}`, { visibilityTimeoutSeconds: 0, release: true });
@@ -649,7 +649,7 @@ test("charts are there on opening, and pages fit a phone", async () => {
   await page.setViewportSize({ width: 1280, height: 720 });
 });
 
-test("without quorum it says what is wrong and still shows the data", async (t) => {
+test("without quorum it says what is wrong and still shows the state", async (t) => {
   await api("PUT", "/v1/topics/orders/groups/ledger", { settings: { ordered: true } });
   await open("topics/orders");
   await see("ledger", region("Consumer groups"));
@@ -660,9 +660,10 @@ test("without quorum it says what is wrong and still shows the data", async (t) 
   await see("no quorum: the cluster cannot serve requests");
   await follow("orders");
   await see("billing", region("Consumer groups"));
-  await follow("Messages");
-  await follow(failed);
-  await seeMarkupAsText(region("Body"));
+  // A stored token reads messages only for some seconds after the quorum is lost.
+  await assert.rejects(async () => {
+    for (;;) await api("GET", "/v1/topics/orders/messages?stale=true");
+  }, /: 503 /);
   await open("topics/orders/groups/ledger");
   await see("Busiest keys");
   await open("cluster");
