@@ -660,12 +660,11 @@ test("without quorum it says what is wrong and still shows the state", async (t)
   await see("no quorum: the cluster cannot serve requests");
   await follow("orders");
   await see("billing", region("Consumer groups"));
-  // A stored token reads messages only for some seconds after the quorum is lost.
+  // A stored token reads messages and their keys only for some seconds after the quorum is lost.
   await assert.rejects(async () => {
     for (;;) await api("GET", "/v1/topics/orders/messages?stale=true");
   }, /: 503 /);
-  await open("topics/orders/groups/ledger");
-  await see("Busiest keys");
+  await assert.rejects(api("GET", "/v1/topics/orders/groups/ledger/keys?stale=true"), /: 503 /);
   await open("cluster");
   await see("Unreachable", region(`Node ${others[0].id}`));
 });
