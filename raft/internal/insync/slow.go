@@ -217,7 +217,7 @@ func (p *Policy) followSlowZone(now time.Time, v Voter, r *voterRecord) (excess 
 	s := &p.slow
 	s.zone.Away = r.away
 	switch {
-	case v.Refused || v.Stalled || !v.Connected || r.silence >= p.Timeout || now.Sub(r.since) >= lagMax:
+	case v.Refused || !v.Connected || r.silence >= p.Timeout || now.Sub(r.since) >= lagMax:
 		s.zone.Close, s.backlog = false, backlog{} // publishes do not wait for a dead zone
 	case p.inSet(v.ID):
 		s.zone.Close, s.backlog = true, backlog{}

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft/internal/recent"
 )
@@ -23,8 +22,6 @@ type node struct {
 	sync      time.Duration
 	bandwidth int64 // per second
 	off, down bool
-	// hungAt is when its disk stopped, or zero.
-	hungAt time.Time
 
 	match, writing uint64
 	began, ends    time.Time
@@ -85,7 +82,7 @@ func (w *diskWorld) write(n *node) {
 		n.writing, n.began = min(w.head, n.match+4*mib), w.now
 		n.ends = w.now.Add(n.sync + time.Duration(int64(n.writing-n.match)*int64(time.Second)/n.bandwidth))
 	}
-	if n.writing != 0 && n.hungAt.IsZero() && n.ends.Before(w.now.Add(step)) {
+	if n.writing != 0 && n.ends.Before(w.now.Add(step)) {
 		n.syncs.Add(n.ends, n.ends.Sub(n.began))
 		n.match, n.writing = n.writing, 0
 	}
@@ -108,8 +105,7 @@ func (w *diskWorld) step() {
 		}
 		if id != w.leader {
 			voters = append(voters, Voter{ID: id, Match: n.match, BehindBytes: int64(w.head - n.match), Position: int64(n.match),
-				Heard: n.heard, Connected: !n.down, Refused: n.down, Disk: n.report,
-				Stalled: !n.hungAt.IsZero() && w.now.Sub(n.hungAt) > limits.StallMax})
+				Heard: n.heard, Connected: !n.down, Refused: n.down, Disk: n.report})
 		}
 	}
 	slices.Sort(matches)
@@ -340,18 +336,6 @@ func TestSlowZoneStaysClose(t *testing.T) {
 	}
 	if w.run(5 * time.Minute); !w.p.SlowZone().Awaits("c") {
 		t.Errorf("it is still %d MiB behind: %+v", (w.head-c.match)/mib, w.p.SlowZone())
-	}
-}
-
-func TestPublishesDoNotWaitForAHungSlowZone(t *testing.T) {
-	w := newDiskWorld(t)
-	c := w.nodes["c"]
-	w.perStep, c.bandwidth = 2*mib, 8*mib
-	w.until(0, 10*time.Second, "a", "b")
-	w.run(time.Minute)
-	w.longestPause, c.hungAt = 0, w.now
-	if rate := w.run(time.Minute); rate < 70*mib || w.longestPause > limits.StallMax+time.Second || w.p.SlowZone().Awaits("c") {
-		t.Errorf("%.1f MiB a second, with a pause of %v; %+v", rate/mib, w.longestPause, w.p.SlowZone())
 	}
 }
 
