@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -20,10 +21,15 @@ import (
 // The zeros add no sync, and cannot arrive late, because they are part of the batch's own write. No batch has been written
 // there (invariant 2), so after a crash those blocks hold zeros or garbage, and recovery ignores both.
 //
-// They do take bandwidth, so the log compares the mean sync of each cycle with that of a batch without zeros.
+// They do take bandwidth, so the log compares the mean sync of each cycle with that of a batch without zeros. And the batch
+// that carries them waits, so a cycle is either rare or short: its zeros then at most double the time of the write.
 const (
-	// zeroBytes makes less than one in a hundred of the smallest batches wait for some node's zeros.
-	zeroBytes = 2 << 20
+	// zeroBytes makes about one in a hundred of the batches up to rareBatchMax wait for some node's zeros, for at most rareTime.
+	zeroBytes    = 2 << 20
+	rareBatchMax = zeroBytes / 256
+	rareTime     = 100 * time.Millisecond
+	// zeroTimeMax bounds the time that zeros add to any write, so that it stays below limits.StallMax if the bandwidth falls.
+	zeroTimeMax = 250 * time.Millisecond
 	// A cycle of larger batches has too few to save anything.
 	zeroBatchMax = zeroBytes / 4
 	// zeroBytesSlow is the cycle for larger batches on a disk so slow that even the largest batch mostly waits for its requests.
@@ -37,12 +43,23 @@ const (
 	pauseMax  = 10 * time.Second
 )
 
+// timedWrite is a write into an unwritten extent, with its sync.
+type timedWrite struct {
+	bytes int64
+	took  time.Duration
+}
+
+// bytesIn scales the write to a duration. Part of its time does not grow with its size, so a larger write takes less than that.
+func (w timedWrite) bytesIn(d time.Duration) int64 { return w.bytes * int64(d) / int64(max(w.took, 1)) }
+
 // zeroer decides which batches are written with zeros. It is guarded by WAL.commitMu.
 type zeroer struct {
-	// plain has the times of the last batches that were written into unwritten extents without zeros, and measured counts those
+	// plain has the last batches that were written into unwritten extents without zeros, and measured counts those
 	// since the last plainEvery cycles.
-	plain            [3]time.Duration
+	plain            [3]timedWrite
 	measured, cycles int
+	// last is the last write with zeros.
+	last timedWrite
 
 	// spent and batches are the sums of the current cycle, if there is one.
 	spent   time.Duration
@@ -61,24 +78,37 @@ type zeroer struct {
 // batchMax is the size of batch that the disk's measured latency calls for.
 func (z *zeroer) begin(size, batchMax int64) int64 {
 	z.endCycle()
-	switch {
-	case z.measured < len(z.plain) || z.pause > 0:
+	largest, most := max(size, slices.Max(z.sizes[:])), int64(zeroBytes)
+	if largest > zeroBatchMax {
+		most = zeroBytesSlow
+	}
+	if z.measured < len(z.plain) || z.pause > 0 || largest > zeroBatchMax && batchMax < limits.WALRecordBytesMax {
 		return 0
-	case max(size, slices.Max(z.sizes[:])) <= zeroBatchMax:
-		return zeroBytes
-	case batchMax == limits.WALRecordBytesMax:
-		return zeroBytesSlow
+	}
+	plain := z.typical()
+	added := plain.took
+	if largest <= rareBatchMax {
+		added = max(added, rareTime)
+	}
+	limit := plain.took + min(added, zeroTimeMax, (limits.StallMax-plain.took)/2)
+	if cycle := min(max(plain.bytesIn(limit), z.last.bytesIn(limit)), most) &^ (blockSize - 1); cycle > size && limit > plain.took {
+		return cycle
 	}
 	return 0
+}
+
+// typical returns the median of the batches without zeros.
+func (z *zeroer) typical() timedWrite {
+	plain := z.plain
+	slices.SortFunc(plain[:], func(a, b timedWrite) int { return cmp.Compare(a.took, b.took) })
+	return plain[len(plain)/2]
 }
 
 func (z *zeroer) endCycle() {
 	if z.batches == 0 {
 		return
 	}
-	plain := z.plain
-	slices.Sort(plain[:])
-	lost := z.spent - time.Duration(z.batches)*plain[len(plain)/2]
+	lost := z.spent - time.Duration(z.batches)*z.typical().took
 	z.spent, z.batches = 0, 0
 	z.cycles++
 	if z.cycles%plainEvery == 0 {
@@ -116,12 +146,15 @@ const (
 	withZeros
 )
 
-// observe records how long a batch of that size took to write and sync.
-func (z *zeroer) observe(kind writeKind, size int64, took time.Duration) {
+// observe records how long a batch of that size took to write and sync. written includes its zeros.
+func (z *zeroer) observe(kind writeKind, size, written int64, took time.Duration) {
 	z.sizes = [...]int64{size, z.sizes[0], z.sizes[1]}
+	if kind == withZeros {
+		z.last = timedWrite{written, took}
+	}
 	switch {
 	case kind == unwritten:
-		z.plain[z.measured%len(z.plain)] = took
+		z.plain[z.measured%len(z.plain)] = timedWrite{size, took}
 		z.measured, z.pause = z.measured+1, max(z.pause-took, 0)
 	case kind == withZeros || z.batches > 0 && z.batches < zeroBytes/blockSize: // later ones are in reused segments
 		z.spent, z.batches = z.spent+took, z.batches+1
@@ -150,9 +183,9 @@ func (w *WAL) writeBatch(seg *segment, data []byte, off int64) (took time.Durati
 	took = time.Since(start)
 	seg.zeroed = max(seg.zeroed, off+int64(len(data)))
 	if w.opts.stepped { // crash tests must not depend on the clock
-		z.observe(kind, size, map[writeKind]time.Duration{overwrite: 1, unwritten: 3, withZeros: 4}[kind])
+		z.observe(kind, size, int64(len(data)), map[writeKind]time.Duration{overwrite: 1, unwritten: 3, withZeros: 4}[kind])
 	} else {
-		z.observe(kind, size, took)
+		z.observe(kind, size, int64(len(data)), took)
 	}
 	return took, nil
 }

@@ -3,9 +3,11 @@ package wal
 import (
 	"bytes"
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/wal/disk/sim"
 )
 
@@ -26,8 +28,8 @@ type volume struct {
 	bytesPerSecond       int64
 }
 
-// write returns the mean time of a batch, and the same without zeros.
-func (v volume) write(z *zeroer, batch int64) (mean, plain time.Duration) {
+// write returns the times of many batches in ascending order, their mean, and the time without zeros.
+func (v volume) write(z *zeroer, batch int64) (times []time.Duration, mean, plain time.Duration) {
 	cost := func(base time.Duration, bytes int64) time.Duration {
 		return base + time.Duration(bytes*int64(time.Second)/v.bytesPerSecond)
 	}
@@ -41,10 +43,11 @@ func (v volume) write(z *zeroer, batch int64) (mean, plain time.Duration) {
 				kind, took, zeroed = withZeros, cost(v.unwritten, cycle), cycle
 			}
 		}
-		z.observe(kind, batch, took)
-		total += took
+		z.observe(kind, batch, zeroed, took)
+		times, total = append(times, took), total+took
 	}
-	return total / batches, cost(v.unwritten, batch)
+	slices.Sort(times)
+	return times, total / batches, cost(v.unwritten, batch)
 }
 
 // One log meets each disk in turn, and zeroes only while that pays.
@@ -70,8 +73,25 @@ func TestZeroingFollowsTheCost(t *testing.T) {
 		{"a fast disk", volume{84 * us, 137 * us, 2 << 30}, 4 << 10, 1.03},
 		{"a file system on which all syncs cost the same", volume{500 * us, 500 * us, 500 << 20}, 32 << 10, 1.03},
 	} {
-		if mean, plain := c.disk.write(&z, c.batch); float64(mean) > c.most*float64(plain) {
+		if _, mean, plain := c.disk.write(&z, c.batch); float64(mean) > c.most*float64(plain) {
 			t.Errorf("%s: a batch takes %v, and %v without zeros", c.name, mean, plain)
+		}
+	}
+}
+
+// Zeros never stall the log, and they delay few batches or delay them little.
+func TestZerosAreBoundedInTime(t *testing.T) {
+	for _, latency := range []time.Duration{time.Millisecond, 2 * time.Millisecond, 100 * time.Millisecond, 400 * time.Millisecond} {
+		for _, bandwidth := range []int64{12 << 20, 30 << 20, 125 << 20} {
+			var z zeroer
+			for _, batch := range []int64{4 << 10, 8 << 20, 64 << 10, 600 << 10, 16 << 10, 8 << 20} {
+				times, _, plain := volume{latency, 3 * latency, bandwidth}.write(&z, batch)
+				// A publish waits for three nodes, so this is about its p99.
+				if p99, longest := times[len(times)*249/250], times[len(times)-1]; p99 > 2*plain || longest >= limits.StallMax {
+					t.Errorf("%v and %d MiB/s: %d KiB take %v without zeros, and with them %v, or at most %v",
+						latency, bandwidth>>20, batch>>10, plain, p99, longest)
+				}
+			}
 		}
 	}
 }
@@ -79,13 +99,13 @@ func TestZeroingFollowsTheCost(t *testing.T) {
 func TestSmallBatchAmongLargeOnesBeginsNoCycle(t *testing.T) {
 	var z zeroer
 	for _, size := range []int64{batchBytes, blockSize, blockSize} {
-		z.observe(unwritten, size, time.Millisecond)
+		z.observe(unwritten, size, size, time.Millisecond)
 	}
 	if z.begin(blockSize, batchBytes) != 0 {
 		t.Error("a cycle begins soon after a large batch")
 	}
-	z.observe(unwritten, blockSize, time.Millisecond)
-	if z.begin(blockSize, batchBytes) != zeroBytes {
+	z.observe(unwritten, blockSize, blockSize, time.Millisecond)
+	if z.begin(blockSize, batchBytes) == 0 {
 		t.Error("no cycle begins after three small batches")
 	}
 }
