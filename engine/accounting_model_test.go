@@ -45,12 +45,13 @@ type accountMessage struct {
 }
 
 type accountGroup struct {
-	name     string
-	settings proto.GroupSettings
-	owed     map[*accountMessage]*accountEntry // pending and parked messages
-	gone     map[*accountMessage]bool          // lost messages
-	lost     proto.Lost
-	reported proto.Lost
+	name      string
+	settings  proto.GroupSettings
+	owed      map[*accountMessage]*accountEntry // pending and parked messages
+	gone      map[*accountMessage]bool          // lost messages
+	lost      proto.Lost
+	reported  proto.Lost
+	cancelled map[*accountMessage]bool
 }
 
 type accountEntry struct {
@@ -59,17 +60,20 @@ type accountEntry struct {
 	attempts      uint32 // deliveries that count against MaxDeliveries
 	grantedAt     uint64 // log index
 	receipt       proto.Receipt
+	cancelled     bool // only the lease is left
 }
 
 func (g *accountGroup) lose(x *accountMessage, why proto.LossReason) {
-	proto.LossCounts(&g.lost)[why]++
-	g.gone[x] = true
+	if o := g.owed[x]; o == nil || !o.cancelled {
+		proto.LossCounts(&g.lost)[why]++
+		g.gone[x] = true
+	}
 	delete(g.owed, x)
 }
 
 func (g *accountGroup) fail(x *accountMessage, at int64) {
 	switch o, s := g.owed[x], &g.settings; {
-	case x.deleted:
+	case x.deleted, o.cancelled:
 		g.lose(x, proto.LostRemoved)
 	case s.MaxDeliveries == 0 || o.attempts < s.MaxDeliveries:
 		o.state = proto.StateReady
@@ -94,7 +98,7 @@ func (g *accountGroup) park(x *accountMessage, at int64) {
 
 // parkIfExpired makes a message a dead letter at the time at, if it expires by the time by.
 func (g *accountGroup) parkIfExpired(x *accountMessage, by, at int64) {
-	if o := g.owed[x]; o != nil && g.settings.Park != settings.Off && o.state != proto.StateParked && o.expiry <= by && !x.deleted && (at < o.expiry || g.outlives(x)) {
+	if o := g.owed[x]; o != nil && !o.cancelled && g.settings.Park != settings.Off && o.state != proto.StateParked && o.expiry <= by && !x.deleted && (at < o.expiry || g.outlives(x)) {
 		g.park(x, at)
 	}
 }
@@ -186,6 +190,7 @@ func (m *accountModel) lease(g *accountGroup, x *accountMessage, receipt proto.R
 	o.state, o.until, o.receipt, o.grantedAt = proto.StateLeased, until, receipt, uint64(len(m.a.entries))
 	o.attempts++
 	delete(g.gone, x)
+	delete(g.cancelled, x)
 }
 
 func (m *accountModel) delivered(g *accountGroup, ds []proto.Delivery, visibility time.Duration) {
@@ -201,9 +206,12 @@ func (m *accountModel) stateOf(g *accountGroup, x *accountMessage) proto.Message
 
 func (m *accountModel) settle(g *accountGroup, x *accountMessage) {
 	o, now := g.owed[x], m.a.now.Cluster
-	s := &proto.Settle{Topic: "t", Group: g.name, Receipts: []proto.Receipt{o.receipt}, Op: oneOf(m.r, proto.Acknowledge, proto.Acknowledge, proto.Release, proto.Release, proto.HandOff, proto.TakeBack, proto.Extend)}
-	if s.Op == proto.Release || s.Op == proto.Extend {
+	s := &proto.Settle{Topic: "t", Group: g.name, Receipts: []proto.Receipt{o.receipt}, Op: oneOf(m.r, proto.Acknowledge, proto.Acknowledge, proto.Release, proto.Release, proto.HandOff, proto.TakeBack, proto.Extend, proto.Snooze)}
+	if s.Op == proto.Release || s.Op == proto.Extend || s.Op == proto.Snooze {
 		s.Visibility = oneOf(m.r, 0, time.Second, 5*time.Second)
+	}
+	if s.Op == proto.Release {
+		s.Reason = oneOf(m.r, "", "one", "two")
 	}
 	res := m.do(s)
 	if res.Codes[0] == errs.CoalescedPending && m.r.IntN(3) > 0 {
@@ -212,8 +220,17 @@ func (m *accountModel) settle(g *accountGroup, x *accountMessage) {
 	}
 	switch code := res.Codes[0]; {
 	case code == errs.CoalescedPending || code == errs.ExtendPastExpiry:
+	case code == errs.Cancelled && o.cancelled && s.Op == proto.Extend:
 	case code != errs.OK:
 		m.t.Fatalf("entry %d: %+v gave %v", len(m.a.entries), s, code)
+	case o.cancelled:
+		delete(g.owed, x)
+	case s.Op == proto.Snooze:
+		o.attempts, o.state = max(o.attempts, 1)-1, proto.StateReady
+		if x.deleted {
+			g.fail(x, now)
+		}
+		g.parkIfExpired(x, now+s.Visibility.Milliseconds(), now)
 	case s.Op == proto.Acknowledge || s.Op == proto.AcknowledgeCoalesced:
 		delete(g.owed, x)
 		m.covered(g, x, o.grantedAt, int(s.Coalesced))
@@ -251,7 +268,7 @@ func (m *accountModel) check(final bool) {
 	for _, g := range m.groups {
 		where := fmt.Sprintf("entry %d, group %s %+v", len(m.a.entries), g.name, g.settings)
 		for x, o := range g.owed {
-			if x.visibleAt == 0 {
+			if x.visibleAt == 0 || o.cancelled {
 				continue
 			}
 			if got := m.stateOf(g, x); got != o.state && (got != proto.StateWaiting || o.state != proto.StateReady) {
@@ -262,8 +279,8 @@ func (m *accountModel) check(final bool) {
 			if x.visibleAt == 0 || x.expiry <= m.a.now.Cluster || m.a.e.shard.Topics.ByName["t"].Removed(x.off) {
 				continue
 			}
-			if got := m.stateOf(g, x); got == proto.StateLost != g.gone[x] {
-				m.t.Fatalf("%s: offset %d is %v, and lost is %t", where, x.off, got, g.gone[x])
+			if got := m.stateOf(g, x); got == proto.StateLost != g.gone[x] || got == proto.StateCancelled != g.cancelled[x] {
+				m.t.Fatalf("%s: offset %d is %v; lost is %t, and cancelled %t", where, x.off, got, g.gone[x], g.cancelled[x])
 			}
 		}
 		q := proto.Query{Kind: proto.QueryGroup, Topic: "t", Group: g.name}
@@ -273,7 +290,8 @@ func (m *accountModel) check(final bool) {
 			m.t.Fatal(errA, errB)
 		}
 		got := a.Groups[0].Lost
-		ok := got == b.Groups[0].Lost && got.Total() <= g.lost.Total() && (!final || got.Total() == g.lost.Total())
+		ok := got == b.Groups[0].Lost && got.Cancelled() == g.lost.Cancelled() && a.Groups[0].Ready == b.Groups[0].Ready &&
+			got.Total() <= g.lost.Total() && (!final || got.Total() == g.lost.Total())
 		for why, n := range got.All() {
 			ok = ok && n >= proto.LossCounts(&g.reported)[why] && (m.deletes || n == proto.LossCounts(&g.lost)[why])
 		}
@@ -293,6 +311,7 @@ func (m *accountModel) start(g *accountGroup, at proto.StartKind) {
 		case o != nil && o.state == proto.StateParked:
 		case live:
 			delete(g.gone, x)
+			delete(g.cancelled, x)
 			g.owed[x] = &accountEntry{state: proto.StateReady, expiry: x.expiry}
 		case o != nil && at == proto.StartBeginning && !x.deleted: // a redriven dead letter that has outlived its message
 		case o != nil:
@@ -303,7 +322,7 @@ func (m *accountModel) start(g *accountGroup, at proto.StartKind) {
 
 func (m *accountModel) addGroup(name string) {
 	g, at := &accountGroup{name: name, owed: make(map[*accountMessage]*accountEntry)}, oneOf(m.r, proto.StartBeginning, proto.StartBeginning, proto.StartEnd)
-	g.gone = make(map[*accountMessage]bool)
+	g.gone, g.cancelled = make(map[*accountMessage]bool), make(map[*accountMessage]bool)
 	if name == "valkey" {
 		m.do(&proto.StreamGroup{Op: proto.GroupCreate, Key: "t", Group: name, Last: at == proto.StartEnd, EntriesRead: -1})
 	} else {
@@ -341,6 +360,27 @@ func (m *accountModel) remove(c proto.Command) {
 				g.lose(x, proto.LostRemoved)
 			}
 		}
+	}
+}
+
+// changeJob cancels or retries a message.
+func (m *accountModel) changeJob(g *accountGroup, x *accountMessage) {
+	c := &proto.Job{Topic: "t", Group: g.name, Op: oneOf(m.r, proto.CancelJob, proto.CancelJob, proto.RetryJob), IDs: []proto.MessageID{x.id}}
+	code := m.do(c).Codes[0]
+	o := g.owed[x]
+	open := o != nil && !o.cancelled && x.visibleAt != 0 && !x.deleted && (c.Op == proto.CancelJob || o.state != proto.StateLeased)
+	switch {
+	case open != (code == errs.OK):
+		m.t.Fatalf("entry %d: %+v of %+v gave %v", len(m.a.entries), c, o, code)
+	case !open:
+	case c.Op == proto.CancelJob:
+		proto.LossCounts(&g.lost)[proto.Cancelled]++
+		g.cancelled[x], o.cancelled = true, true
+		if o.state != proto.StateLeased || g.name == "valkey" {
+			delete(g.owed, x)
+		}
+	case o.state == proto.StateParked:
+		o.state, o.attempts = proto.StateReady, 0
 	}
 }
 
@@ -404,6 +444,8 @@ func (m *accountModel) step() {
 		}
 	case op < 34:
 		group.Of(m.b.e.shard.Topics.ByName["t"]).ByName[g.name].DropIndexes()
+	case op < 39:
+		m.changeJob(g, x)
 	case g.name == "valkey":
 		m.readStream(g)
 	case op < 58:

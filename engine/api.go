@@ -96,6 +96,10 @@ func (e *Engine) NextDue(topic, group string) (cluster int64, ok bool) {
 // garbage to be compacted otherwise.
 func (e *Engine) SetDiskPressure(on bool) { e.shard.Store.Pressure.Store(on) }
 
+// LimitReads sets whether the engine reads payloads from disk one small piece at a time, and runs one compaction at a time, so that
+// the log's syncs do not queue behind them.
+func (e *Engine) LimitReads(on bool) { e.shard.Store.Reads.SetNarrow(on) }
+
 // NeedsReclaim reports whether a checkpoint as of cluster time now would free disk space. The engine's time advances only with entries,
 // so the caller proposes a Tick first.
 func (e *Engine) NeedsReclaim(now int64) bool { return checkpoint.NeedsReclaim(e.shard.Keyspace, now) }

@@ -101,7 +101,7 @@ func foldingRun(t *testing.T, seed uint64, paged bool) bool {
 	one := func() proto.Command {
 		topic, group := keys[r.IntN(2)], []string{"g", "h"}[r.IntN(2)]
 		vis := time.Duration(1+r.IntN(5)) * time.Second
-		switch r.IntN(20) {
+		switch r.IntN(21) {
 		case 0, 1:
 			var ms []proto.NewMessage
 			for range 1 + r.IntN(6) {
@@ -118,7 +118,8 @@ func foldingRun(t *testing.T, seed uint64, paged bool) bool {
 			}
 		case 7, 8, 9:
 			if len(receipts) > 0 {
-				return &proto.Settle{Topic: topic, Group: group, Op: oneOf(r, proto.Acknowledge, proto.Extend, proto.Release, proto.Route, proto.Reject), Reason: "no", Visibility: time.Duration(r.IntN(3)) * time.Second,
+				return &proto.Settle{Topic: topic, Group: group, Op: oneOf(r, proto.Acknowledge, proto.Extend, proto.Release, proto.Route, proto.Reject, proto.Snooze),
+					Reason: oneOf(r, "no", "never"), Visibility: time.Duration(r.IntN(3)) * time.Second,
 					Receipts: []proto.Receipt{receipts[len(receipts)-1-r.IntN(min(len(receipts), 10))]}}
 			}
 		case 10, 11:
@@ -170,6 +171,14 @@ func foldingRun(t *testing.T, seed uint64, paged bool) bool {
 		case 16:
 			if a, _ := l.e.Query(proto.Query{Kind: proto.QueryUnannounced, Topic: topic, Group: group, Max: 2}); len(a.Parked) > 0 {
 				return &proto.Announced{Topic: topic, Group: group, Receipts: parkings(a.Parked)}
+			}
+		case 17:
+			if len(published) > 0 {
+				c := &proto.Job{Topic: topic, Group: group, Op: oneOf(r, proto.CancelJob, proto.RetryJob)}
+				for range 3 {
+					c.IDs = append(c.IDs, published[len(published)-1-r.IntN(min(len(published), 20))])
+				}
+				return c
 			}
 		case 15:
 			if len(published) > 0 {

@@ -41,7 +41,7 @@ const protoVectors = "proto/testdata/golden.txt"
 func storedVectors(t testing.TB) map[string][]byte {
 	out := map[string][]byte{}
 	accounted := group.New(nil, "g", 1)
-	*proto.LossCounts(&accounted.Lost) = [9]uint64{1, 2, 3, 4, 5, 6, 7, 8}
+	*proto.LossCounts(&accounted.Lost) = [10]uint64{1, 2, 3, 4, 5, 6, 7, 8}
 	accounted.Ledger = ledger.Ledger{Low: 2, Credits: []ledger.Credit{{From: 4, To: 9, N: 3}}}
 	accounted.Override = group.OverrideState{Layers: &proto.SettingsLayers{Own: proto.GroupSettings{Park: settings.On}, Override: proto.GroupSettings{MaxDeliveries: 3}}, Revision: 10, Merged: true}
 	out["row group level 4"] = accounted.AppendRow(nil)

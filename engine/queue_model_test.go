@@ -1316,6 +1316,8 @@ func (q *queueMachine) inspect(rt *rapid.T, topic, group, dep string) {
 		switch l := g.given[off]; {
 		case l != nil && l.parked:
 			parked++
+		case l != nil && l.base > 0 && l.count == l.base: // not delivered since its redrive
+			ready++
 		case l != nil:
 			unsettled++
 		case off >= g.start && !g.done[off] && !x.gone && x.expiry > q.m.now:

@@ -72,7 +72,7 @@ func (l *leaderLog) add(txn *Transaction, c proto.Command) {
 		l.t.Fatal(err)
 	}
 	l.number++
-	txn.Add(l.intake, l.number, &res)
+	txn.Add(l.intake, l.number, nil, &res)
 }
 
 // commit applies a transaction whose requests have the last numbers, and returns their results.
@@ -159,7 +159,7 @@ func TestTransactionEqualsApply(t *testing.T) {
 				}
 			}
 			ours.number++
-			txn.Add(ours.intake, ours.number, &proto.Result{Count: 7})
+			txn.Add(ours.intake, ours.number, nil, &proto.Result{Count: 7})
 		}
 		if r.IntN(4) == 0 {
 			txn.Begin()

@@ -40,6 +40,7 @@ func (o *operand) lookup(n int) func(member []byte) (float64, bool) {
 	if o.o.kind == KindZSet {
 		return (&zset{o.tree}).score
 	}
+	o.k.expect(n * (o.height + 1) * (rowWork + nodeBytes/2))
 	set := &dict{o.tree, KindSet}
 	return func(member []byte) (float64, bool) { return 1, set.has(member) }
 }

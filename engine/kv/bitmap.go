@@ -117,10 +117,12 @@ func (r bitRange) offsets(size int) (from, to int) {
 	return from * unit, to * unit
 }
 
+const chunkBits = 8 * chunkBytes
+
 // eachWord visits the bits with from <= offset < to in aligned words, until visit returns false. mask has the bits of word that
 // are in the range. With skipZeros it may leave out words that are 0.
 func (s *stringBuffer) eachWord(from, to int, skipZeros bool, visit func(offset int, word, mask uint64) bool) {
-	const chunkBits, all = 8 * chunkBytes, ^uint64(0)
+	const all = ^uint64(0)
 	for at := from &^ 63; at < to; {
 		c, next := s.chunk(at/chunkBits), (at/chunkBits+1)*chunkBits
 		for end := min(to, next); at < end; at += 64 {
@@ -147,11 +149,28 @@ func cmdBitCount(k *Keyspace, args [][]byte) Value {
 		return Int(0)
 	}
 	from, to := r.offsets(s.size)
-	s.eachWord(from, to, true, func(_ int, word, mask uint64) bool {
-		n += bits.OnesCount64(word & mask)
-		return true
-	})
+	for at := from; at < to; at = (at/chunkBits + 1) * chunkBits {
+		c := s.chunk(at / chunkBits)
+		n += countBits(c, at%chunkBits, min(to-at+at%chunkBits, 8*len(c)))
+	}
 	return Int(n)
+}
+
+// countBits counts the set bits of b with from <= offset < to.
+func countBits(b []byte, from, to int) (n int) {
+	if from >= to {
+		return 0
+	}
+	b = b[from/8 : (to+7)/8]
+	n -= bits.OnesCount8(b[0]&^(0xff>>(from%8))) + bits.OnesCount8(b[len(b)-1]&^(0xff<<(-to&7)))
+	for ; len(b) >= 32; b = b[32:] {
+		n += bits.OnesCount64(binary.LittleEndian.Uint64(b)) + bits.OnesCount64(binary.LittleEndian.Uint64(b[8:])) +
+			bits.OnesCount64(binary.LittleEndian.Uint64(b[16:])) + bits.OnesCount64(binary.LittleEndian.Uint64(b[24:]))
+	}
+	for _, c := range b {
+		n += bits.OnesCount8(c)
+	}
+	return n
 }
 
 func cmdBitPos(k *Keyspace, args [][]byte) Value {

@@ -25,9 +25,11 @@ type Budget struct {
 	// Elements, unless it is 0, fails a read as soon as it expects more elements. Applied commands have
 	// no such bound, because their work is part of the log format.
 	Elements int
+	// Skips, if set, bounds the deleted rows that reads pass. A scan with a cursor ends early, and any other read fails.
+	Skips *Skips
 	// Spent sums the work of each command beyond SmallWork, and Total all of it.
 	Spent, Total int
-	// Exceeded is set when a command has failed on Command, Elements or Keyspace.Room, and so has changed nothing.
+	// Exceeded is set when a command has failed on Command, Elements, Skips or Keyspace.Room, and so has changed nothing.
 	Exceeded bool
 	// Memory is set where a command runs on one node only, and its changes can be discarded.
 	Memory Memory
@@ -85,8 +87,7 @@ func (k *Keyspace) spend(n int) {
 // cannot be preempted. A command under the engine's lock starts small, since it may soon exceed its budget.
 func (k *Keyspace) capacity(n int) int {
 	if b := k.Budget; b != nil && b.Elements > 0 && n > b.Elements {
-		b.Exceeded = true
-		panic(abort{err: errs.Of(errs.ReplyTooLarge)})
+		b.exceed()
 	}
 	if k.Budget == nil || k.Budget.Command <= limits.StepWorkMax {
 		return min(n, 1024)
@@ -94,6 +95,19 @@ func (k *Keyspace) capacity(n int) int {
 	n = min(n, k.Room/replyOverhead)
 	k.allocate(n * valueBytes)
 	return n
+}
+
+// expect ends a read under the engine's lock that will probably need more than its budget, before it has spent that in vain.
+func (k *Keyspace) expect(work int) {
+	if b := k.Budget; b != nil && b.Elements > 0 && k.work+work > b.Command {
+		b.exceed()
+	}
+}
+
+// exceed ends a read that is too large for the engine's lock.
+func (b *Budget) exceed() {
+	b.Exceeded = true
+	panic(abort{err: errs.Of(errs.ReplyTooLarge)})
 }
 
 // A command such as SETBIT or PFADD counts up to editWorkMax for copying one or two chunks, which is

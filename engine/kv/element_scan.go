@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"cmp"
 	"strconv"
 
 	"tercet.dev/tercet/internal/input/glob"
@@ -126,17 +127,17 @@ func (z *zset) scan(s *elementScan, cursor uint64) {
 		found = z.members()
 	} else {
 		prefix := append(z.k.prefix(z.o, 1+cursorBytes), subMember)
-		check(z.k.Rows.Scan(appendCursor(prefix, cursor), append(z.k.prefix(z.o, 1), subMember+1), func(key, value []byte) bool {
+		resume := z.k.scanHashed(prefix, cursor, func(key, value []byte) bool {
 			// Nothing may fail in here, inside the store's iterator. The size counts until the members are added below.
-			m := parseMemberRow(key[len(prefix):], value)
-			if !s.admits(cursorAt(key[len(prefix):]), len(m.member)) {
+			m := parseMemberRow(key, value)
+			if !s.admits(cursorAt(key), len(m.member)) {
 				return false
 			}
 			z.k.replied += len(m.member) + 4*replyOverhead
 			found = append(found, m)
 			return true
-		}))
-		z.k.replied = 0
+		})
+		s.next, z.k.replied = cmp.Or(s.next, resume), 0
 	}
 	for _, m := range found {
 		if z.current(m) && s.add(m.member) {

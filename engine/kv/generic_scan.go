@@ -2,6 +2,7 @@ package kv
 
 import (
 	"bytes"
+	"cmp"
 	"math"
 	"slices"
 	"strconv"
@@ -19,7 +20,7 @@ const (
 func (k *Keyspace) scanKeys(s ScanStep, visit func(name []byte, s Stat) bool) (next uint64, steps int) {
 	left, more := min(s.Count, scanKeysMax), true
 	last := uint64(math.MaxUint64)
-	k.scanHeaders(k.DB, s.Cursor, func(cursor uint64, name []byte, h *header) bool {
+	resume := k.scanHeaders(k.DB, s.Cursor, func(cursor uint64, name []byte, h *header) bool {
 		if !more && cursor != last {
 			next = cursor
 			return false
@@ -31,7 +32,7 @@ func (k *Keyspace) scanKeys(s ScanStep, visit func(name []byte, s Stat) bool) (n
 		more = more && left > 0 && steps < scanStepsMax
 		return true
 	})
-	return next, steps
+	return cmp.Or(next, resume), steps
 }
 
 // listKeys is scanKeys for a reply.
@@ -98,12 +99,15 @@ func cmdKeys(k *Keyspace, args [][]byte) Value {
 func (k *Keyspace) pickKey() (picked []byte) {
 	left := scanKeysMax
 	for _, from := range []uint64{k.Seed & cursorMax, 0} {
-		k.scanHeaders(k.DB, from, func(_ uint64, name []byte, h *header) bool {
+		resume := k.scanHeaders(k.DB, from, func(_ uint64, name []byte, h *header) bool {
 			if left--; !k.lapsed(h) {
 				picked = append([]byte{}, name...)
 			}
 			return picked == nil && left > 0
 		})
+		if resume != 0 {
+			k.Budget.exceed()
+		}
 		if picked != nil {
 			break
 		}

@@ -19,6 +19,11 @@ func (r *countingRows) Get(key []byte) ([]byte, bool, error) {
 	return r.Overlay.Get(key)
 }
 
+func (r *countingRows) Step(from, to []byte, skips *Skips, visit func(key, value []byte) bool) ([]byte, error) {
+	r.scans++
+	return r.Overlay.Step(from, to, skips, visit)
+}
+
 func (r *countingRows) Scan(from, to []byte, visit func(key, value []byte) bool) error {
 	r.scans++
 	return r.Overlay.Scan(from, to, visit)

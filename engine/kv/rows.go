@@ -10,6 +10,24 @@ type RowReader interface {
 	// Scan visits the rows with from <= key < to in ascending order, until visit returns false. A nil to has no upper bound.
 	// key and value are valid during the call. visit may read rows but must not change any.
 	Scan(from, to []byte, visit func(key, value []byte) bool) error
+	// Step is Scan, but it also ends when skips runs out. It then returns the key above from at which to continue, and otherwise nil.
+	Step(from, to []byte, skips *Skips, visit func(key, value []byte) bool) (resume []byte, err error)
+}
+
+// Skips is the number of deleted rows that a scan may still pass. A nil *Skips has no limit. Replicas keep deleted rows for different
+// times, so a replicated command must not have one.
+type Skips int
+
+// StepSkips is about the work of reading a hundred keys.
+const StepSkips Skips = 512
+
+// Take counts n deleted rows, and reports whether the scan may pass them.
+func (s *Skips) Take(n int) bool {
+	if s == nil {
+		return true
+	}
+	*s -= Skips(n)
+	return *s >= 0
 }
 
 // Rows is the storage of a Keyspace.
@@ -58,6 +76,11 @@ func (o *Overlay) Get(key []byte) ([]byte, bool, error) { return view{o, o.base,
 // Scan implements RowReader.
 func (o *Overlay) Scan(from, to []byte, visit func(key, value []byte) bool) error {
 	return view{o, o.base, false}.Scan(from, to, visit)
+}
+
+// Step implements RowReader.
+func (o *Overlay) Step(from, to []byte, skips *Skips, visit func(key, value []byte) bool) ([]byte, error) {
+	return view{o, o.base, false}.Step(from, to, skips, visit)
 }
 
 // Set implements Rows.
@@ -180,6 +203,11 @@ func (v view) Get(key []byte) ([]byte, bool, error) {
 }
 
 func (v view) Scan(from, to []byte, visit func(key, value []byte) bool) error {
+	_, err := v.Step(from, to, nil, visit)
+	return err
+}
+
+func (v view) Step(from, to []byte, skips *Skips, visit func(key, value []byte) bool) (resume []byte, err error) {
 	t := &v.o.changes
 	h, more := t.seek(make(runHeap, 0, 16), from), true
 	var key []byte
@@ -188,29 +216,37 @@ func (v view) Scan(from, to []byte, visit func(key, value []byte) bool) error {
 		for ; more && len(h) > 0; h = t.next(h) {
 			name := t.at(h.first()).key
 			value, changed := v.value(h.first())
-			if stop != nil && name >= string(stop) {
+			switch {
+			case stop != nil && name >= string(stop):
 				return changed && name == string(stop)
-			}
-			if value != nil {
+			case value != nil:
 				key = append(key[:0], name...)
 				more = visit(key, value)
+			case !skips.Take(1):
+				more, resume = false, append([]byte(name), 0)
 			}
 		}
 		return false
 	}
+	var paused []byte
 	if v.base != nil {
-		err := v.base.Scan(from, to, func(key, value []byte) bool {
+		paused, err = v.base.Step(from, to, skips, func(key, value []byte) bool {
 			if changed := visitBelow(key); more && !changed {
 				more = visit(key, value)
 			}
 			return more
 		})
-		if err != nil {
-			return err
+	}
+	switch {
+	case err != nil:
+	case paused == nil:
+		visitBelow(to)
+	default:
+		if visitBelow(paused); more {
+			resume = paused
 		}
 	}
-	visitBelow(to)
-	return nil
+	return resume, err
 }
 
 // Mark begins the period that SinceMark measures.

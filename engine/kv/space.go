@@ -71,15 +71,41 @@ func (k *Keyspace) flush(db int) {
 	k.space = nil
 }
 
-// scanHeaders visits the keys of a database from a cursor on, expired ones included, until visit returns false.
-func (k *Keyspace) scanHeaders(db int, cursor uint64, visit func(cursor uint64, name []byte, h *header) bool) {
+// scanHeaders is scanHashed for the keys of a database, expired ones included.
+func (k *Keyspace) scanHeaders(db int, cursor uint64, visit func(cursor uint64, name []byte, h *header) bool) (resume uint64) {
 	if cursor > cursorMax || k.size(db) == 0 {
-		return
+		return 0
 	}
-	prefix := k.rowIn(k.spaceOf(db), rowHeader, cursorBytes)
-	check(k.Rows.Scan(appendCursor(prefix, cursor), PrefixEnd(prefix), func(key, row []byte) bool {
+	var h header
+	return k.scanHashed(k.rowIn(k.spaceOf(db), rowHeader, cursorBytes), cursor, func(key, row []byte) bool {
 		k.spend(rowWork)
-		h := parseHeader(row)
-		return visit(cursorAt(key[len(prefix):]), key[len(prefix)+cursorBytes:], &h)
-	}))
+		h = parseHeader(row)
+		return visit(cursorAt(key), key[cursorBytes:], &h)
+	})
+}
+
+// scanHashed visits the rows whose keys are a prefix, a hash and a name, from a hash on, until visit returns false. visit gets the keys
+// without the prefix. If Budget.Skips runs out first, it returns the hash at which to continue, and otherwise 0.
+func (k *Keyspace) scanHashed(prefix []byte, cursor uint64, visit func(key, row []byte) bool) (resume uint64) {
+	var skips *Skips
+	if k.Budget != nil {
+		if skips = k.Budget.Skips; !skips.Take(0) {
+			k.Budget.exceed()
+		}
+	}
+	last := cursor
+	key, err := k.Rows.Step(appendCursor(prefix, cursor), PrefixEnd(prefix), skips, func(key, row []byte) bool {
+		last = cursorAt(key[len(prefix):])
+		return visit(key[len(prefix):], row)
+	})
+	if check(err); key == nil {
+		return 0
+	}
+	if len(key) >= len(prefix)+cursorBytes {
+		resume = cursorAt(key[len(prefix):])
+	}
+	if resume <= last { // a cursor cannot point between rows with the same hash
+		k.Budget.exceed()
+	}
+	return resume
 }

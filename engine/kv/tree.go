@@ -56,6 +56,9 @@ type tree struct {
 	height      int
 	// staged are the edits that update has not applied yet.
 	staged []keyEdit
+	// seeks counts the searches of inner nodes, and indexes has those nodes by their address.
+	seeks   int
+	indexes map[*byte]nodeIndex
 }
 
 func (t *tree) decode(r *codec.Reader) {
@@ -143,32 +146,6 @@ func (t *tree) top() []byte {
 		return t.inline
 	}
 	return t.load(t.root)
-}
-
-// seek returns the number of elements below key, and the element with that key.
-func (t *tree) seek(key []byte) (rank int, e entry, found bool) {
-	node := t.top()
-	for range t.height {
-		c, rest := cutChild(node)
-		for len(rest) > 0 {
-			next, after := cutChild(rest)
-			if bytes.Compare(next.separator, key) > 0 {
-				break
-			}
-			rank, c, rest = rank+c.count, next, after
-		}
-		node = t.load(c.node)
-	}
-	for ; len(node) > 0; rank++ {
-		other, value, rest := cutEntry(node)
-		if order := bytes.Compare(other, key); order == 0 {
-			return rank, entry{other, value, isTagged(node)}, true
-		} else if order > 0 {
-			break
-		}
-		node = rest
-	}
-	return rank, entry{}, false
 }
 
 // visitor gets an element and returns false to end a walk.

@@ -14,12 +14,14 @@ const entryVersion = 1
 const (
 	tagIntake  = 1 // session ID u64, lowest uvarint: the following commands belong to that session
 	tagCommand = 2 // number uvarint, length-prefixed command
+	tagSender  = 3 // the Tag of the next command
 )
 
 // EntryBuilder assembles the commands of several client sessions (intakes) into one Raft entry.
 //
 //	version u8 | level uvarint | cluster ms uvarint | wall ms uvarint
 //	{ 1 | intake u64 | lowest uvarint    the following commands belong to this session; its results below lowest are dropped
+//	| 3 | tag                            from level 10: the next command is a connector's
 //	| 2 | number uvarint | length uvarint | command }*
 type EntryBuilder struct {
 	buf     []byte
@@ -54,6 +56,13 @@ func (eb *EntryBuilder) Add(intake IntakeID, number, lowest uint64, cmd []byte) 
 	eb.buf = binary.AppendUvarint(eb.buf, number)
 	eb.buf = codec.AppendBytes(eb.buf, cmd)
 	eb.count++
+}
+
+// Tag precedes the Add of a command. t may be nil.
+func (eb *EntryBuilder) Tag(t *Tag) {
+	if t != nil {
+		eb.buf = t.AppendTo(append(eb.buf, tagSender))
+	}
 }
 
 // EntryOverhead is the maximum number of framing bytes that Add writes for a command.
@@ -105,15 +114,20 @@ type EntryItem struct {
 	Opened  bool // set for the first command of a client session's run of commands
 	Number  uint64
 	Command []byte
+	// Tag is valid if Tagged is set.
+	Tagged bool
+	Tag    Tag
 }
 
 // NextItem reads a log entry's next command into the item; ok is false at the end of the entry. Pass the same item to each call, because it
 // carries the current client session from one command to the next.
 func NextItem(r *Reader, it *EntryItem) (ok bool, err error) {
-	for it.Opened = false; len(r.Rest) > 0; {
+	for it.Opened, it.Tagged = false, false; len(r.Rest) > 0; {
 		switch r.Byte() {
 		case tagIntake:
 			it.Intake, it.Lowest, it.Opened = IntakeID(r.Uint64()), r.Uvarint(), true
+		case tagSender:
+			it.Tag, it.Tagged = r.Tag(), true
 		case tagCommand:
 			if it.Number, it.Command = r.Uvarint(), r.Bytes(); !r.Failed {
 				return true, nil

@@ -87,6 +87,8 @@ func init() {
 		CmdPrepare: {Decode: decodeLayout[Prepare], route: byGroup, level: feature.Level8},
 		CmdAnnounced: {Decode: decodeLayout[Announced], route: byGroup, level: feature.Level9,
 			traits: trait.WaitsForFold | trait.ChangesGroups},
+		CmdJob: {Decode: decodeLayout[Job], route: byGroup, level: feature.Level10, manages: true,
+			traits: trait.CountsExpired | trait.FinishesCleanup | trait.Waits | trait.ChangesGroups},
 		CmdHold: {Decode: decodeHold, route: byGroup, level: KeyLevel, Stores: always,
 			traits: trait.CreatesGroup | trait.Waits | trait.ChangesGroups},
 
@@ -130,6 +132,7 @@ func init() {
 		CmdScriptEffects: {Decode: DecodeScriptEffects, level: feature.Level3, Stores: always, writesKeys: true,
 			traits: trait.Commits},
 		CmdTransaction: {Decode: DecodeTransaction, level: feature.Level4, traits: trait.Commits},
+		CmdResume:      {Decode: decodeLayout[Resume], level: feature.Level10, traits: trait.ChangesAnything},
 		CmdNotify:      {Decode: decodeNotify, level: feature.Level7, InExec: true},
 	}
 }

@@ -26,6 +26,8 @@ const (
 	// LostPossiblyExpired: it expired in a cell that did not have the group yet. No order holds between
 	// cells, so it may have expired before the group was created. It needs feature level 5.
 	LostPossiblyExpired
+	// Cancelled: a Job command cancelled it. That is no loss, so Lost.All and Lost.Total leave it out. It needs feature level 10.
+	Cancelled
 
 	lossReasons = iota
 	// NotLost is the reason given when a message leaves a group's unacknowledged set without being lost, for example because it will be
@@ -34,7 +36,7 @@ const (
 )
 
 var lossNames = [lossReasons]string{"expired", "max_deliveries", "dead_letter_expired", "removed", "purged", "skipped", "dropped", "damaged",
-	"possibly_expired"}
+	"possibly_expired", "cancelled"}
 
 // String returns the reason's stable name.
 func (r LossReason) String() string {
@@ -45,7 +47,9 @@ func (r LossReason) String() string {
 }
 
 // Requested reports whether an operator's command caused the loss of the message.
-func (r LossReason) Requested() bool { return r == LostPurged || r == LostSkipped || r == LostDropped }
+func (r LossReason) Requested() bool {
+	return r == LostPurged || r == LostSkipped || r == LostDropped || r == Cancelled
+}
 
 // Lost counts the messages that left a group without an acknowledgement, from feature level 4 on.
 type Lost struct{ n [lossReasons]uint64 }
@@ -53,8 +57,8 @@ type Lost struct{ n [lossReasons]uint64 }
 // layout has the number of loss reasons, then a count for each. An older release knows fewer reasons.
 func (l *Lost) layout(f coder) coder {
 	reasons := len(l.n)
-	if l.n[LostPossiblyExpired] == 0 { // the form of feature level 4
-		reasons = int(LostPossiblyExpired)
+	for reasons > int(LostPossiblyExpired) && l.n[reasons-1] == 0 { // the forms of earlier feature levels
+		reasons--
 	}
 	f = f.int(lossReasons, &reasons)
 	for why := range reasons {
@@ -70,7 +74,7 @@ func LossCounts(l *Lost) *[lossReasons]uint64 { return &l.n }
 func (l Lost) All() iter.Seq2[LossReason, uint64] {
 	return func(yield func(LossReason, uint64) bool) {
 		for why, n := range l.n {
-			if !yield(LossReason(why), n) {
+			if LossReason(why) != Cancelled && !yield(LossReason(why), n) {
 				return
 			}
 		}
@@ -87,11 +91,14 @@ func (l Lost) Plus(other Lost) Lost {
 
 // Total returns the number of lost messages, summed over all reasons.
 func (l Lost) Total() (total uint64) {
-	for _, n := range l.n {
+	for _, n := range l.All() {
 		total += n
 	}
 	return total
 }
+
+// Cancelled returns the number of cancelled messages.
+func (l Lost) Cancelled() uint64 { return l.n[Cancelled] }
 
 // AppendLost appends the encoding of a group's counters of lost messages.
 func AppendLost(b []byte, l *Lost) []byte { return l.layout(coder{b: b}).b }

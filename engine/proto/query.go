@@ -23,7 +23,7 @@ type Query struct {
 	From uint64
 	// After is the name after which QueryTopics and QueryGroups start. For QueryDue it is the previous Answer.Last.
 	After string
-	// ID is the message of QueryMessage, QueryStory and QueryVerify.
+	// ID is the message of QueryMessage, QueryStory, QueryVerify and QueryLocate.
 	ID MessageID
 	// Deployment restricts QueryPeek, QueryMessage and QueryGroup.
 	Deployment string
@@ -109,8 +109,8 @@ type GroupInfo struct {
 	// Position is the stream ID of the last message that the group's cursor has passed, and Offset is the cursor: the next offset to read.
 	Position StreamID
 	Offset   uint64
-	// Ready counts the live, undelivered messages. Unsettled counts those delivered but not acknowledged, and Inflight those of them with a
-	// live lease.
+	// Ready counts the live messages that are undelivered, or from feature level 10 not delivered since a redrive or RetryJob. Unsettled
+	// counts the others that are not acknowledged, and Inflight those of them with a live lease.
 	Ready     uint64
 	Unsettled int
 	Inflight  int
@@ -139,6 +139,8 @@ type GroupInfo struct {
 	LostAt int64
 	// RateLimited is set while messages wait for the group's delivery rate or key rate.
 	RateLimited bool
+	// RetryDue is set, from feature level 10, if a message that was delivered before could be delivered again now.
+	RetryDue bool
 	// ParkedUndelivered counts, from feature level 10, those among Parked that were never delivered.
 	ParkedUndelivered int
 	// ParkedUndeliveredBytes is the size of the unfinished messages that were parked before their first delivery.

@@ -101,7 +101,7 @@ func (g *GroupInfo) layout(f coder) coder {
 
 func (g *GroupInfo) level4Layout(f coder) coder {
 	level7, expires, unsent := hasLevel7Fields(g), g.ParkedExpiresAt != 0, g.ParkedUndelivered != 0
-	f = optional(g.Lost.layout(f).varint(&g.LostAt), &g.Layers, (*SettingsLayers).layout).flags(&g.RateLimited, &level7, &expires, &unsent)
+	f = optional(g.Lost.layout(f).varint(&g.LostAt), &g.Layers, (*SettingsLayers).layout).flags(&g.RateLimited, &level7, &expires, &unsent, &g.RetryDue)
 	if level7 {
 		f = f.uvarint(&g.ParkedUndeliveredBytes, &g.ParkedUndeliveredPercent)
 	}
@@ -115,7 +115,8 @@ func (g *GroupInfo) level4Layout(f coder) coder {
 }
 
 func hasLevel4Fields(g GroupInfo) bool {
-	return g.Lost != Lost{} || g.Layers != nil || g.RateLimited || hasLevel7Fields(&g) || g.ParkedExpiresAt != 0 || g.ParkedUndelivered != 0
+	return g.Lost != Lost{} || g.Layers != nil || g.RateLimited || hasLevel7Fields(&g) || g.ParkedExpiresAt != 0 || g.ParkedUndelivered != 0 ||
+		g.RetryDue
 }
 
 func hasLevel7Fields(g *GroupInfo) bool {

@@ -76,6 +76,10 @@ const (
 	// offset From at a time. It takes Query.Census.Overlap and returns Answer.Census.Overlap. Releases up to 0.6.0 refuse it.
 	QueryOverlap QueryKind = 56
 
+	// QueryLocate looks for the topic that has message ID, in one page of topics. Answer.Topics has its name. Otherwise
+	// Answer.Next is the From of the next page, or 0 at the end. Releases up to 0.11.0 refuse it.
+	QueryLocate QueryKind = 62
+
 	// The next two kinds are for a node's own engine. They leave out the dead letters that it has not folded yet.
 
 	// QueryAnnouncing lists the groups with a deadLetterTopic that need an Announced command, from Query.From on.

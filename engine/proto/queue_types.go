@@ -358,9 +358,12 @@ const (
 	StateFinished
 	// StateReplaced: cancelled by a later message with its debounce key. Only a Story has this state.
 	StateReplaced
+	// StateCancelled: cancelled in the group. Its last lease may still be live.
+	StateCancelled
 )
 
-var messageStates = [...]string{"any", "delayed", "ready", "leased", "waiting", "parked", "acknowledged", "lost", "finished", "replaced"}
+var messageStates = [...]string{"any", "delayed", "ready", "leased", "waiting", "parked", "acknowledged", "lost", "finished", "replaced",
+	"cancelled"}
 
 // String returns the state's stable name.
 func (s MessageState) String() string {
@@ -403,10 +406,30 @@ type ParkedMessage struct {
 	// Reason is how the last delivery ended. Error is the consumer's error text, or a description of Reason if it gave none.
 	Reason ParkReason
 	Error  string
+	// FirstError is the earliest error text, if that is not Error. It is kept from feature level 10.
+	FirstError string
 }
 
 func (p *ParkedMessage) layout(f coder) coder {
-	return f.delivery(&p.Delivery).varint(&p.ParkedAt).byte((*uint8)(&p.Reason)).text(&p.Error)
+	return f.delivery(&p.Delivery).varint(&p.ParkedAt).failure(&p.Reason, &p.Error, &p.FirstError)
+}
+
+// failure is the layout of a reason with the last and first error texts. The reason's top bit says whether there is a first.
+func (f coder) failure(reason *ParkReason, last, first *string) coder {
+	const hasFirst = 0x80
+	b := uint8(*reason)
+	if *first != "" {
+		b |= hasFirst
+	}
+	f = f.byte(&b).text(last)
+	if f.decoding {
+		*reason = ParkReason(b &^ hasFirst)
+	}
+	if b&hasFirst == 0 {
+		return f
+	}
+	f = f.text(first)
+	return f.require(*first != "")
 }
 
 // ParkReason is how the last allowed delivery of a dead letter ended.
@@ -491,6 +514,8 @@ type GroupStory struct {
 	Reason ParkReason
 	// Error is the error text of the last release. For a dead letter it is the same as ParkedMessage.Error.
 	Error string
+	// FirstError is as in ParkedMessage.
+	FirstError string
 	// Loss is why the message was lost, if State is StateLost.
 	Loss LossReason
 }
@@ -500,7 +525,7 @@ func (g *GroupStory) layout(f coder) coder {
 	if g.State == StateLost {
 		f = f.byte((*uint8)(&g.Loss))
 	}
-	return f.byte((*uint8)(&g.Reason)).text(&g.Error, &g.Consumer, &g.By)
+	return f.failure(&g.Reason, &g.Error, &g.FirstError).text(&g.Consumer, &g.By)
 }
 
 // Totals are counts over all topics and groups, for metrics.

@@ -145,12 +145,11 @@ func RecordSize(size uint64) uint64 {
 // ReadsTopics reports whether a transaction's operation reads something other than the keyspace's rows, such as a stream. The answer to
 // such a read can depend on what this node has checkpointed, so the client session cannot record it for a retry.
 func (it ExecItem) ReadsTopics() bool {
-	if !it.Read {
-		return false
-	}
-	kind := QueryKind(it.Bytes[1])
-	return kind != QueryCall && kind != QueryKeys && kind != QueryString
+	return it.Read && !QueryKind(it.Bytes[1]).Recorded()
 }
+
+// Recorded reports whether the answer to such a read in the log is kept for a retry.
+func (k QueryKind) Recorded() bool { return k == QueryCall || k == QueryKeys || k == QueryString }
 
 // HasUnrecordedReads reports whether a transaction's result includes reads that the client session does not record, so that a retry cannot
 // get the same result.

@@ -201,8 +201,12 @@ func appendDeliveries(b []byte, ds []Delivery) []byte {
 		b = codec.AppendVarint(b, d.PublishedAt)
 		b = codec.AppendVarint(b, d.ExpiresAt)
 		b = codec.AppendVarint(b, d.LeaseUntil)
-		if b = append(b, Flags(d.Gone, d.Handoffs > 0, d.Alone)); d.Handoffs > 0 {
+		b = append(b, Flags(d.Gone, d.Handoffs > 0, d.Alone, d.Attempt > 0))
+		if d.Handoffs > 0 {
 			b = binary.AppendUvarint(b, uint64(d.Handoffs))
+		}
+		if d.Attempt > 0 {
+			b = binary.AppendUvarint(b, uint64(d.Attempt))
 		}
 		b = codec.AppendBytes(b, d.ContentType)
 		b = binary.AppendUvarint(b, uint64(len(d.Headers)))
@@ -232,9 +236,15 @@ func (r *Reader) deliveries() []Delivery {
 	for range n {
 		d := Delivery{ID: r.MessageID(), Receipt: r.Receipt(), Stream: r.StreamID(), Count: uint32(r.UpTo(1<<32 - 1)),
 			PublishedAt: r.Varint(), ExpiresAt: r.Varint(), LeaseUntil: r.Varint()}
-		f := r.Flags(3)
+		f := r.Flags(4)
 		if f&2 != 0 {
 			if d.Handoffs = uint16(r.UpTo(math.MaxUint16)); d.Handoffs == 0 {
+				r.Fail()
+			}
+		}
+		if f&8 != 0 {
+			d.Attempt = uint32(r.UpTo(math.MaxUint32))
+			if d.Attempt == 0 {
 				r.Fail()
 			}
 		}

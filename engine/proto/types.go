@@ -224,6 +224,9 @@ const (
 	// messages. If the group keeps no dead letter of it, it is a Release, or a Postpone if Visibility is above an hour.
 	// It requires feature level 9.
 	Reject SettleOp = 9
+	// Snooze is a HandOff after which the message waits for Visibility, and has no limit on its number. If the message would
+	// expire first, it becomes a dead letter as after a Release. It requires feature level 10.
+	Snooze SettleOp = 10
 )
 
 // Receipt is a decoded receipt handle. It identifies one delivery of a message to a group.
@@ -332,6 +335,8 @@ type Delivery struct {
 	// Alone is set if the message may be what kills its consumers: two of its leases have expired, or one and this is its last
 	// delivery. It is never set below feature level 10.
 	Alone bool
+	// Attempt is 0 unless the message was redriven at feature level 10. It then counts the deliveries since, without handoffs.
+	Attempt uint32
 	// PublishedAt, ExpiresAt and LeaseUntil are Unix ms.
 	PublishedAt, ExpiresAt, LeaseUntil int64
 	// The following fields are filled by Engine.Load.

@@ -36,6 +36,7 @@ func (c *Hold) use() (trait.Use, trait.Set)          { return trait.OfGroup(c.To
 func (c *GroupSet) use() (trait.Use, trait.Set)      { return trait.OfGroup(c.Topic, c.Group), 0 }
 func (c *GroupOverride) use() (trait.Use, trait.Set) { return trait.OfGroup(c.Topic, c.Group), 0 }
 func (c *Parked) use() (trait.Use, trait.Set)        { return trait.OfGroup(c.Topic, c.Group), 0 }
+func (c *Job) use() (trait.Use, trait.Set)           { return trait.OfGroup(c.Topic, c.Group), 0 }
 func (c *Announced) use() (trait.Use, trait.Set)     { return trait.OfGroup(c.Topic, c.Group), 0 }
 func (c *StreamNack) use() (trait.Use, trait.Set)    { return trait.OfGroup(c.Key, c.Group), 0 }
 

@@ -99,6 +99,7 @@ const (
 	Moved
 	CellUnavailable
 	Unreadable
+	Cancelled
 	codeCount
 )
 
@@ -190,6 +191,7 @@ var catalogue = [codeCount]Info{
 	Moved:               {"moved", 409, None, "the topic has been moved or spread to other cells", "use it over HTTP, through any node"},
 	CellUnavailable:     {"cell_unavailable", 503, None, "a cell that the request needs is unavailable", "try again; to see which cell is down, run tercet cell list"},
 	Unreadable:          {"unreadable", 503, None, "stored data cannot be read now", "try again; for the file, see the node's log or run tercet doctor"},
+	Cancelled:           {"cancelled", 409, None, "the message was cancelled in this consumer group", "stop its handler, then acknowledge or release it"},
 }
 
 // Info returns the catalogue's entry; an unknown code reads as Internal.

@@ -83,6 +83,19 @@ const (
 	IntakeSilenceMax = 10 * time.Minute
 	// IntakeOpenMax bounds the commands of one node's session that await their outcome.
 	IntakeOpenMax = 1 << 16
+	// ConnectionRecordLife is the cluster time for which the results of a connector's connection outlive its last write.
+	ConnectionRecordLife = 10 * time.Minute
+	// ConnectionRecordsMax bounds the connections that have such a record.
+	ConnectionRecordsMax = 1 << 16
+	// ConnectionResultBytesMax bounds the results in one record.
+	ConnectionResultBytesMax = 16 << 20
+	// ConnectionResultsSharedBytes bounds those in all records.
+	ConnectionResultsSharedBytes = 32 << 20
+	// EarlierRepliesBytesMax bounds the replies to reads that a later write of their pipeline takes into such a record.
+	EarlierRepliesBytesMax = 64 << 10
+	// ConnectorBufferBytesMax bounds the unanswered commands and incomplete replies in a connector. It leaves room for
+	// the copies of the largest command.
+	ConnectorBufferBytesMax = 2 << 30
 )
 
 // Groups.

@@ -35,6 +35,8 @@ type Shard struct {
 	Uploads   *upload.Set
 	Keyspace  *keyspace.State
 	Publisher *publish.Publisher
+	// Connections has the results that connectors may still need.
+	Connections *session.Connections
 
 	// The following fields describe the entry being applied.
 
@@ -67,7 +69,8 @@ func On(st *store.Store) *Shard {
 	ik := &idempotency.Keys{Store: st, NewKeysMax: idempotency.NewKeysMax}
 	dq := &delay.Set{Store: st, Topics: ts, Groups: gs, ChangesMax: limits.DelayedChangesMax}
 	us := &upload.Set{Store: st, Topics: ts, Delays: dq}
-	return &Shard{Store: st, Sessions: &session.Table{}, Documents: dt, Topics: ts, Groups: gs,
+	cs := &session.Connections{Release: func(id uint64) { us.AbortUpload(id) }}
+	return &Shard{Store: st, Sessions: &session.Table{}, Connections: cs, Documents: dt, Topics: ts, Groups: gs,
 		Dedup: ik, Delays: dq, Uploads: us, Keyspace: &keyspace.State{Store: st, Documents: dt, Topics: ts, Groups: gs, Uploads: us},
 		Publisher: &publish.Publisher{Store: st, Topics: ts, Groups: gs, Delays: dq, Dedup: ik, Documents: dt}}
 }
@@ -255,5 +258,5 @@ func (sh *Shard) NextTick() (cluster int64, ok bool) {
 
 // Parts lists the packages that implement store.StatePart. Their order is part of the state hash, which replicas of different releases compare.
 func (sh *Shard) Parts() []store.StatePart {
-	return []store.StatePart{sh.Sessions, sh.Documents, sh.Delays, sh.Uploads, sh.Dedup, sh.Keyspace}
+	return []store.StatePart{sh.Sessions, sh.Documents, sh.Delays, sh.Uploads, sh.Dedup, sh.Keyspace, sh.Connections}
 }

@@ -63,6 +63,7 @@ func newFork(source *shard.Shard, m *scratch) *fork {
 	sh.Store.Entry = m.entry
 	f := &fork{scratch: sh, source: source, began: source.Store.Index, origins: map[*topic.Topic]*topicOrigin{}}
 	sh.Store.Config.OnFatal, sh.Store.Gen, sh.Store.DB, sh.Store.Packs = nil, source.Store.Gen, source.Store.DB, source.Store.Packs
+	sh.Store.Reads = source.Store.Reads
 	sh.Store.Fork, sh.Store.Applying, sh.Keyspace.Mirroring = &f.ForkReads, true, true
 	sh.Store.Index, sh.Store.Incarnations, sh.Store.Level, sh.Store.Secret, sh.Store.Walls = forkNumbers, forkNumbers, source.Store.Level, source.Store.Secret, source.Store.Walls
 	sh.Topics.InitCopy(source.Topics)

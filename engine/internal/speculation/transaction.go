@@ -69,6 +69,8 @@ type largeEntry struct {
 type transactionRequest struct {
 	proto.RequestID
 	proto.TransactionOutcome
+	// tag is nil unless the request is a connector's.
+	tag *proto.Tag
 	// valueOnly is set if Result holds a large reply's raw StreamResult.Value instead of an encoded result, which avoids a copy.
 	valueOnly bool
 }
@@ -84,14 +86,19 @@ func (t *Transaction) Cancel() { t.canceled.Store(true) }
 
 // Probe checks whether a client's request may have run already. It returns nil if the request is safe to run. Otherwise it returns a
 // command that the leader proposes alone, under the request's sequence number. That command's result is the request's recorded result, or
-// has Parked set if there is none.
-func (t *Transaction) Probe(intake proto.IntakeID, number uint64) []byte {
+// has Parked set if there is none. tag is nil unless the request is a connector's.
+func (t *Transaction) Probe(intake proto.IntakeID, number uint64, tag *proto.Tag) []byte {
 	t.lockAlways()
 	defer t.unlock()
-	if t.sh.Awaited(proto.RequestID{Intake: intake, Number: number}) {
+	if t.mayRun(proto.RequestID{Intake: intake, Number: number}, tag) {
 		return nil
 	}
 	return (&proto.TransactionOutcome{}).AppendTo(nil)
+}
+
+// mayRun reports whether a request has no result yet, and its connection has not moved to another node.
+func (t *Transaction) mayRun(id proto.RequestID, tag *proto.Tag) bool {
+	return t.sh.Awaited(id) && (tag == nil || !tag.Recalls() && t.sh.Connections.Admits(&tag.Sender))
 }
 
 // Run runs a Script, a key command, an Exec or an Uploaded command, calling script for a Script. An error rejects the request, unless
@@ -233,8 +240,9 @@ func (t *Transaction) Consumes() (consumes, grows bool) {
 func (t *Transaction) Stores() bool { return t.stores }
 
 // Add ends the current request, whose result the commit will record.
-func (t *Transaction) Add(intake proto.IntakeID, number uint64, res *proto.Result) {
-	r := transactionRequest{RequestID: proto.RequestID{Intake: intake, Number: number}, TransactionOutcome: proto.TransactionOutcome{Upload: t.upload}}
+func (t *Transaction) Add(intake proto.IntakeID, number uint64, tag *proto.Tag, res *proto.Result) {
+	r := transactionRequest{RequestID: proto.RequestID{Intake: intake, Number: number}, tag: tag}
+	r.Upload = t.upload
 	switch {
 	case res.HasContents():
 		// A client session records results without their payloads, so nest the encoded result as a value inside another one.
@@ -247,7 +255,7 @@ func (t *Transaction) Add(intake proto.IntakeID, number uint64, res *proto.Resul
 		r.Result = proto.AppendResult(t.results, res)
 		t.results = r.Result[len(r.Result):]
 	}
-	t.requests, t.resultBytes = append(t.requests, r), t.resultBytes+len(r.Result)
+	t.requests, t.resultBytes = append(t.requests, r), t.resultBytes+len(r.Result)+tag.Size()
 	t.wrote, t.stores = false, false
 }
 
@@ -360,7 +368,7 @@ func (t *Transaction) guard(c *proto.TransactionCommit) (err error) {
 	c.StreamGuard = t.streamState.guardAt(t.now)
 	if t.Conflict() || t.outdated() || t.streamState.created > 0 && len(sh.Topics.ByName)+t.streamState.created > limits.TopicsMax ||
 		!apply.GuardHolds(sh, &c.StreamGuard) ||
-		slices.ContainsFunc(c.Requests, func(id proto.RequestID) bool { return !sh.Awaited(id) }) ||
+		slices.ContainsFunc(t.requests, func(r transactionRequest) bool { return !t.mayRun(r.RequestID, r.tag) }) ||
 		slices.ContainsFunc(t.uploads, func(id uint64) bool { return sh.Uploads.ByID[id] == nil }) {
 		return errConflict
 	}

@@ -22,6 +22,8 @@ const (
 	indexBits   = 14
 	registers   = 1 << indexBits
 	packedBytes = registers * 6 / 8
+	// Eight registers take groupBytes.
+	groupBytes = 6
 	// rankMax is the highest value that an element gives a register.
 	rankMax = 64 - indexBits + 1
 
@@ -44,8 +46,8 @@ var (
 
 // Sketch is a decoded value. The zero Sketch is empty.
 type Sketch struct {
-	// packed is the dense encoding, and one more byte so that each register is within two.
-	packed [packedBytes + 1]byte
+	// packed is the dense encoding, and two more bytes so that the last group is within eight.
+	packed [packedBytes + 2]byte
 	dense  bool
 	cached uint64
 }
@@ -86,6 +88,11 @@ func (s *Sketch) register(i int) byte {
 	return byte(binary.LittleEndian.Uint16(s.packed[i*6/8:]) >> (i * 6 % 8) & 0x3f)
 }
 
+// group returns the eight registers that begin at a byte.
+func (s *Sketch) group(at int) uint64 {
+	return binary.LittleEndian.Uint64(s.packed[at:]) & (1<<(8*groupBytes) - 1)
+}
+
 // raise sets a register to rank if it is lower, and reports whether it was.
 func (s *Sketch) raise(i int, rank byte) bool {
 	if s.register(i) >= rank {
@@ -109,8 +116,16 @@ func (s *Sketch) Add(element []byte) bool {
 
 // Merge adds the elements of another sketch.
 func (s *Sketch) Merge(other *Sketch) {
-	for i := range registers {
-		s.raise(i, other.register(i))
+	for at := 0; at < packedBytes; at += groupBytes {
+		if mine, theirs := s.group(at), other.group(at); theirs&^mine != 0 {
+			for shift := 0; shift < 8*groupBytes; shift += 6 {
+				if mask := uint64(0x3f) << shift; theirs&mask > mine&mask {
+					mine = mine&^mask | theirs&mask
+				}
+			}
+			binary.LittleEndian.PutUint32(s.packed[at:], uint32(mine))
+			binary.LittleEndian.PutUint16(s.packed[at+4:], uint16(mine>>32))
+		}
 	}
 	s.dense = s.dense || other.dense
 	s.Invalidate()
@@ -145,8 +160,7 @@ func (s *Sketch) runAt(start int) int {
 	rank, end := s.register(start), start+1
 	for end < registers && s.register(end) == rank && (rank == 0 || end-start < valueRunMax) {
 		end++
-		// Eight registers take six bytes.
-		for rank == 0 && end%8 == 0 && end+8 < registers && binary.LittleEndian.Uint64(s.packed[end*6/8:])<<16 == 0 {
+		for rank == 0 && end%8 == 0 && end+8 < registers && s.group(end*6/8) == 0 {
 			end += 8
 		}
 	}
@@ -159,10 +173,7 @@ func (s *Sketch) Count() int64 {
 	if s.cached&stale == 0 {
 		return int64(s.cached)
 	}
-	var histogram [64]int
-	for i := range registers {
-		histogram[s.register(i)]++
-	}
+	histogram := s.histogram()
 	const m = float64(registers)
 	z := float64(m * tau(1-float64(float64(histogram[rankMax])/m)))
 	for rank := rankMax - 1; rank >= 1; rank-- {
@@ -174,6 +185,30 @@ func (s *Sketch) Count() int64 {
 		return math.MaxInt64
 	}
 	return int64(estimate)
+}
+
+// histogram counts the registers of each rank. Most have one of a few, so four tables spare an increment the wait for the last one.
+func (s *Sketch) histogram() (counts [64]int) {
+	var tables [4][64]uint16
+	for at := 0; at < packedBytes; at += groupBytes {
+		g := s.group(at)
+		if g == 0 {
+			counts[0] += 8
+			continue
+		}
+		tables[0][g&63]++
+		tables[1][g>>6&63]++
+		tables[2][g>>12&63]++
+		tables[3][g>>18&63]++
+		tables[0][g>>24&63]++
+		tables[1][g>>30&63]++
+		tables[2][g>>36&63]++
+		tables[3][g>>42&63]++
+	}
+	for rank := range counts {
+		counts[rank] += int(tables[0][rank] + tables[1][rank] + tables[2][rank] + tables[3][rank])
+	}
+	return counts
 }
 
 // sigma corrects for the share x of the registers that are 0.

@@ -18,7 +18,7 @@ import (
 
 // DecodeYAML stores a node of the file name in out, a pointer to a struct whose fields have yaml tags. It reports every unknown or
 // duplicate key, and every value that is empty, of the wrong kind or an unexpanded variable. Numbers and booleans may be quoted.
-// A field whose value is null keeps its zero value.
+// A field whose value is null keeps its zero value. An int64 whose key ends in Seconds also takes a duration.
 func DecodeYAML(name string, node *yaml.Node, out any) error {
 	return DecodeYAMLWithEnv(name, node, out, nil)
 }
@@ -101,10 +101,16 @@ func (c *checker) check(node *yaml.Node, t reflect.Type, key string) {
 			c.problem(node, "%s: %v", key, err)
 			return
 		}
+		seconds := kind == reflect.Int64 && strings.HasSuffix(key, "Seconds")
+		if seconds {
+			durationToSeconds(node)
+		}
+		if want = normalizeScalar(node, t); want != "" && seconds {
+			want = wantSeconds
+		}
 		if variable != "" {
 			key += " (the variable " + variable + ")"
 		}
-		want = normalizeScalar(node, t)
 	}
 	if want != "" {
 		c.problem(node, "%s must be %s", key, want)

@@ -67,6 +67,7 @@ func init() {
 		proto.CmdPrepare:       proto.Decoded(infallible(queue.Prepare)),
 		proto.CmdShed:          proto.Decoded(infallible(queue.Shed)),
 		proto.CmdAnnounced:     proto.Decoded(infallible(queue.MarkAnnounced)),
+		proto.CmdJob:           proto.Decoded(queue.ChangeJobs),
 		proto.CmdHold:          applyHold,
 
 		proto.CmdConditionalPublish: applyConditionalPublish,
@@ -88,6 +89,7 @@ func init() {
 		proto.CmdScript:        refuseScript,
 		proto.CmdScriptEffects: applyScriptEffects,
 		proto.CmdTransaction:   applyTransaction,
+		proto.CmdResume:        proto.Decoded(infallible(applyResume)),
 		proto.CmdNotify:        proto.Decoded(infallible(applyNotify)),
 	}
 	for kind, apply := range stream.Commands {

@@ -33,6 +33,7 @@ func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Re
 	sh.Groups.ParkExpiring(head.Stamp.Cluster)
 	sh.Store.RaiseStamp(head.Stamp)
 	sh.CloseIdleSessions()
+	sh.Connections.Expire(sh.Store.Stamp.Cluster)
 	if len(sh.Uploads.ByID) > 0 {
 		sh.Uploads.EndUploads(func(u *upload.Upload) bool { return u.Deadline <= sh.Store.Stamp.Cluster })
 	}
@@ -83,7 +84,11 @@ func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Re
 		}
 		at := uint32(len(entry) - len(r.Rest) - len(it.Command))
 		sh.Store.Session, sh.Store.Origin = it.Intake, origin.Command{Session: uint64(it.Intake), Number: it.Number}
-		err = clientCommand(sh, it.Command, at, res)
+		if it.Tagged {
+			err = taggedCommand(sh, &it.Tag, it.Command, at, res)
+		} else {
+			err = clientCommand(sh, it.Command, at, res)
+		}
 		if sh.Store.Origin = (origin.Command{}); err != nil {
 			return results, err
 		}
@@ -116,6 +121,7 @@ func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Re
 		for _, in := range sh.Sessions.ByID {
 			in.LastActive += sh.Advance // a jump of the virtual clock must not make client sessions time out
 		}
+		sh.Connections.Postpone(sh.Advance)
 	}
 	sh.Groups.FoldNextGroup()
 	sh.Groups.FoldLargeGroups()

@@ -23,6 +23,7 @@ type Access struct {
 type view struct {
 	keyspace kv.Keyspace
 	budget   kv.Budget
+	skips    kv.Skips
 }
 
 var views = sync.Pool{New: func() any { return new(view) }}

@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/internal/limits"
 )
 
 // A format implements the commands and queries for one way to store keys.
@@ -75,14 +76,16 @@ func (rows) stats(ks *keyspace.State) proto.Keyspace {
 		if expiring == 0 || sampled >= SampleSize {
 			continue
 		}
-		k.DB = db
+		k.DB, k.Budget = db, &kv.Budget{Command: limits.CommandWorkMax, Skips: new(kv.StepSkips)}
 		_, _, err = k.Scan(kv.ScanStep{Count: SampleSize}, func(_ []byte, s kv.Stat) bool {
 			if s.Expiry.At != 0 {
 				sampled, left = sampled+1, left+float64(s.Expiry.At-k.Now)
 			}
 			return true
 		})
-		store.MustRead(err)
+		if !k.Budget.Exceeded {
+			store.MustRead(err)
+		}
 	}
 	out.TTL = averageTTL(left, sampled)
 	return out

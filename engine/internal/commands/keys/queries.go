@@ -101,7 +101,7 @@ func ReadSmall(sh *shard.Shard, q *proto.Query, out *proto.StreamAnswer) (lapsed
 	v := views.Get().(*view)
 	defer views.Put(v)
 	k := sh.Keyspace.Fill(&v.keyspace, 0, max(q.Now, sh.Store.Stamp.Cluster))
-	k.Budget, v.budget = &v.budget, kv.Budget{Command: limits.StepWorkMax, Elements: lockedElementsMax}
+	k.Budget, v.budget, v.skips = &v.budget, kv.Budget{Command: limits.StepWorkMax, Elements: lockedElementsMax, Skips: &v.skips}, kv.StepSkips
 	if err = (Access{k, sh}).Answer(q, out); k.Budget.Exceeded {
 		err = ErrLargeRead
 	}
@@ -120,7 +120,7 @@ func ReadRun(sh *shard.Shard, run *keyread.Run, now int64) (n int) {
 	v := views.Get().(*view)
 	defer views.Put(v)
 	k := sh.Keyspace.Fill(&v.keyspace, 0, max(now, sh.Store.Stamp.Cluster))
-	k.Budget, v.budget = &v.budget, kv.Budget{Elements: lockedElementsMax}
+	k.Budget, v.budget, v.skips = &v.budget, kv.Budget{Elements: lockedElementsMax, Skips: &v.skips}, kv.StepSkips
 	k.Arena = replyArenas.Get().(*kv.Arena)
 	defer replyArenas.Put(k.Arena)
 	defer k.Arena.Reset()

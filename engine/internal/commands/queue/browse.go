@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/engine/proto"
 )
 
-// browseRequest lists stored messages, and the dead letters that have outlived theirs. The group is optional. It selects the dead
+// browseRequest lists stored messages, and the dead letters that have outlived theirs, redriven or not. The group is optional. It selects the dead
 // letters, and the filter on states uses it.
 type browseRequest struct {
 	target
@@ -26,10 +26,7 @@ func (r browseRequest) run(sh *shard.Shard, now int64) (p messagePage, _ error) 
 	if t == nil || g == nil && r.group != "" {
 		return p, err
 	}
-	keptUntil, end, err := r.retained(sh, t, now)
-	if err != nil {
-		return p, err
-	}
+	keptUntil, end := r.retained(t, now)
 	kept := slices.Sorted(maps.Keys(keptUntil))
 	live, at, err := sh.Topics.FirstLive(t, nil, r.from, now, false)
 	for looks := proto.BrowseScanMax; err == nil; looks-- {
@@ -71,27 +68,21 @@ func (r browseRequest) run(sh *shard.Shard, now int64) (p messagePage, _ error) 
 const retainedScanMin = 256
 
 // retained returns the expiry times, by offset, of the dead letters that are kept beyond their retention. They are complete below end.
-func (r browseRequest) retained(sh *shard.Shard, t *topic.Topic, now int64) (until map[uint64]int64, end uint64, _ error) {
+func (r browseRequest) retained(t *topic.Topic, now int64) (until map[uint64]int64, end uint64) {
 	until, end = map[uint64]int64{}, order.Endless
-	if r.filter.State != proto.StateAny && r.filter.State != proto.StateParked {
-		return until, end, nil
+	wanted := func(kind group.EntryKind) bool {
+		return r.filter.State == proto.StateAny || (kind == group.KindDeadLetter) == (r.filter.State == proto.StateParked)
 	}
 	for name, g := range group.Of(t).ByName {
 		if r.group != "" && name != r.group || len(g.Retained) == 0 && !g.MayKeep() {
 			continue
 		}
-		offs, next, err := sh.Groups.SelectDeadLetters(g, &proto.ParkedFilter{}, r.from, max(r.limit, retainedScanMin), now)
-		if err != nil {
-			return nil, 0, err
-		}
-		if next != 0 {
-			end = min(end, next)
-		}
-		for _, off := range offs {
-			if l, _ := g.View(off, g.Find(off), now); l.Retained() && off < end {
-				until[off] = max(until[off], l.Expiry())
-			}
-		}
+		left := max(r.limit, retainedScanMin)
+		end = min(end, g.EachRetained(r.from, now, wanted, func(off uint64, l *group.Lease) bool {
+			until[off] = max(until[off], l.Expiry())
+			left--
+			return left >= 0
+		}))
 	}
-	return until, end, nil
+	return until, end
 }

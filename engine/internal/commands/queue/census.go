@@ -77,7 +77,7 @@ func searchTopic(sh *shard.Shard, t *topic.Topic, deployment string, u *census.U
 		var info proto.GroupInfo
 		g.Tally(&info, deployment, now)
 		found := census.Group{Topic: t.Name, Name: name}
-		unfinished := info.Unsettled+info.Parked > 0 || name != "" && g.Owes(dep) && (delayed > 0 || more > 0)
+		unfinished := info.Ready > 0 || info.Unsettled+info.Parked > 0 || name != "" && g.Owes(dep) && (delayed > 0 || more > 0)
 		switch {
 		case live == nil:
 		case name == "" || !g.Owes(dep):

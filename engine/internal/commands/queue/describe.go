@@ -211,6 +211,7 @@ func groupInfo(gs *group.Set, g *group.Group, deployed string, now int64) (proto
 		deployed = ""
 	}
 	oldest := g.Tally(&info, deployed, now)
+	requeued := info.Ready
 	var err error
 	if name := g.DeploymentOrDefault(deployed); name == settings.Unpinned {
 		info.Ready, err = backlog.ReadyWhere(gs, g, g.Selects(name), now)
@@ -230,6 +231,7 @@ func groupInfo(gs *group.Set, g *group.Group, deployed string, now int64) (proto
 		oldest = min(oldest, first)
 	}
 	info.ParkedUndeliveredBytes, info.ParkedUndeliveredPercent = g.ParkedUndelivered(info.Ready, now)
+	info.Ready += requeued
 	info.RateLimited = (info.Ready > 0 || info.Unsettled > info.Inflight) && rateLimited(g, now)
 	if err != nil || oldest == order.Never {
 		return info, err

@@ -173,7 +173,8 @@ func (r deadLettersRequest) run(sh *shard.Shard, now int64) (p deadLetterPage, _
 		}
 		d.Count = v.Count()
 		p.messages = append(p.messages, d)
-		p.parked = append(p.parked, proto.ParkedMessage{ParkedAt: gs.Store.WallWhen(v.Deadline()), Reason: v.Reason(), Error: g.LastError(off, &v)})
+		p.parked = append(p.parked, proto.ParkedMessage{ParkedAt: gs.Store.WallWhen(v.Deadline()), Reason: v.Reason(),
+			Error: g.LastError(off, &v), FirstError: g.FirstError(off, &v)})
 		p.sizes = append(p.sizes, size)
 	}
 	p.next, p.more = next, next != 0

@@ -84,7 +84,8 @@ func (c *comparison) handled(off, dep uint64) bool {
 		return false
 	}
 	s := c.state(c.other, off, dep)
-	return s == proto.StateAcknowledged || s == proto.StateFinished || s == proto.StateLeased || awaitsDelivery(s) && c.continues(dep)
+	return s == proto.StateAcknowledged || s == proto.StateFinished || s == proto.StateCancelled ||
+		s == proto.StateLeased || awaitsDelivery(s) && c.continues(dep)
 }
 
 func (c *comparison) stored(off uint64) (p overlapPage, err error) {

@@ -65,6 +65,7 @@ var queries = map[proto.QueryKind]handler{
 	proto.QueryDelayed: handle(func(q *proto.Query) delayedRequest { return delayedRequest{q.Topic, q.After, &q.Filter, limitOf(q)} }),
 	proto.QueryMessage: handle(func(q *proto.Query) messageRequest { return messageRequest{targetOf(q), q.ID} }),
 	proto.QueryStory:   handle(func(q *proto.Query) timelineRequest { return timelineRequest{q.Topic, q.ID} }),
+	proto.QueryLocate:  handle(func(q *proto.Query) locateRequest { return locateRequest{q.ID, q.From} }),
 	proto.QueryVerify:  handle(func(q *proto.Query) timelineRequest { return timelineRequest{q.Topic, q.ID} }),
 
 	proto.QueryDelayedOf:         handle(func(q *proto.Query) delayedCountRequest { return delayedCountRequest{targetOf(q), q.From} }),

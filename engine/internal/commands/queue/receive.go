@@ -341,7 +341,7 @@ func receiveMessage(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) 
 	nextToken := max(g.NextToken(), g.NextKeyToken(b.Key(i).ID()))
 	most := g.Concurrency(v.MaxConcurrency)
 	switch {
-	case l == nil && g.Passed(off, b.Dep(i)), l != nil && l.State() == group.AckedAhead:
+	case l == nil && g.Passed(off, b.Dep(i)), l != nil && (l.State() == group.AckedAhead || l.Cancelled()):
 		res.Code = errs.AlreadyAcknowledged
 		return nil
 	case l != nil && l.State() == group.DeadLetter:
@@ -409,9 +409,9 @@ func Settle(gs *group.Set, r *proto.Reader, res *proto.Result) error {
 	var v proto.SettleView
 	v.Parse(r)
 	switch {
-	case r.Failed || v.Count == 0 || len(v.Reason) > limits.ReasonBytesMax || v.Op < proto.Acknowledge || v.Op > proto.Reject || v.Op == proto.TakeBack && gs.Store.Level < feature.Level2 ||
+	case r.Failed || v.Count == 0 || len(v.Reason) > limits.ReasonBytesMax || v.Op < proto.Acknowledge || v.Op > proto.Snooze || v.Op == proto.TakeBack && gs.Store.Level < feature.Level2 ||
 		v.Op > proto.TakeBack && gs.Store.Level < proto.KeyLevel || v.Op == proto.Postpone && gs.Store.Level < feature.Level4 ||
-		v.Op == proto.Reject && gs.Store.Level < feature.Level9:
+		v.Op == proto.Reject && gs.Store.Level < feature.Level9 || v.Op == proto.Snooze && gs.Store.Level < feature.Level10:
 		res.Code = errs.BadRequest
 		return nil
 	}
@@ -481,6 +481,10 @@ func settle(gs *group.Set, g *group.Group, rc proto.Receipt, v *proto.SettleView
 		return errs.NotInFlight, nil
 	case l.Deadline() <= now:
 		return errs.LeaseExpired, nil
+	case l.Cancelled():
+		return gs.SettleCancelled(g, rc.Offset, l, v), nil
+	case v.Op == proto.Snooze:
+		gs.Snooze(g, rc.Offset, l, now+v.Visibility)
 	case v.Op == proto.HandOff && l.Handoffs() < limits.HandoffsMax:
 		g.HandOff(rc.Offset, l, now)
 		res.Count++

@@ -51,7 +51,11 @@ func (r leaseRequest) run(sh *shard.Shard, now int64) (res leaseResult, _ error)
 		if l.Deadline() > now {
 			res.epoch, res.exhausted = l.Epoch(), int64(l.Count()-l.Exempt()) > int64(r.maxDeliveries)
 		}
-		res.times = &proto.Story{VisibleAt: sh.Store.WallAt(now), Groups: []proto.GroupStory{{Group: g.Name, State: proto.StateLeased, Count: l.Count(),
+		state := proto.StateLeased
+		if l.Cancelled() {
+			state = proto.StateCancelled
+		}
+		res.times = &proto.Story{VisibleAt: sh.Store.WallAt(now), Groups: []proto.GroupStory{{Group: g.Name, State: state, Count: l.Count(),
 			LeasedAt: sh.Store.WallAt(l.DeliveredAt()), LeasedUntil: sh.Store.WallAt(l.Deadline())}}}
 	}
 	return res, nil
@@ -129,7 +133,7 @@ func (r timelineRequest) run(sh *shard.Shard, now int64) (a timeline, _ error) {
 		if l.Retained() && (over || l.State() != group.AckedAhead) {
 			until = max(until, l.Expiry())
 		}
-		s := proto.GroupStory{Group: name, State: state, Count: l.Count(), Error: g.LastError(off, &l)}
+		s := proto.GroupStory{Group: name, State: state, Count: l.Count(), Error: g.LastError(off, &l), FirstError: g.FirstError(off, &l)}
 		if l.Count() > 0 {
 			s.LeasedAt = sh.Store.WallWhen(l.DeliveredAt())
 		}
@@ -148,7 +152,11 @@ func (r timelineRequest) run(sh *shard.Shard, now int64) (a timeline, _ error) {
 			if held := g.Held(b, i); l.Count() == 0 && held > now {
 				s.NextAt = sh.Store.WallAt(held)
 			}
-		case proto.StateAcknowledged, proto.StateLost, proto.StateFinished:
+		case proto.StateAcknowledged, proto.StateLost, proto.StateFinished, proto.StateCancelled:
+			if l.Cancelled() && l.Deadline() > now {
+				s.LeasedUntil = sh.Store.WallAt(l.Deadline())
+				break
+			}
 			_, s.Loss = g.Outcome(off, now)
 			if p := sh.Groups.Past.Slot(g.Inc, off); p.Group == g.Inc && p.Off == off && p.Until > 0 {
 				s.By = sh.Groups.Past.By(g.Inc, off, p.Epoch)
@@ -230,7 +238,7 @@ func (r messageRequest) run(sh *shard.Shard, now int64) (a messageResult, err er
 	switch {
 	case other(b.Dep(i)):
 		return a, errs.Of(errs.MessageNotFound)
-	case state == proto.StateAcknowledged, state == proto.StateLost, state == proto.StateFinished:
+	case state == proto.StateAcknowledged, state == proto.StateLost, state == proto.StateFinished, state == proto.StateCancelled:
 		return refuse(errs.AlreadyAcknowledged, 0)
 	case state == proto.StateParked:
 		return refuse(errs.Parked, 0)

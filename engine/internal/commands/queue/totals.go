@@ -29,7 +29,9 @@ func AddTotals(ts *topic.Set, out *proto.Totals, incs []uint64) {
 			out.Ready += readyTotal(ts, g, now)
 			out.Inflight += uint64(g.Inflight())
 			out.Parked += uint64(g.DeadLetters())
-			out.Waiting += uint64(max(g.Unacked()-g.Ahead()-g.Inflight(), 0))
+			requeued := g.Requeued()
+			out.Ready += uint64(requeued)
+			out.Waiting += uint64(max(g.Unacked()-g.Ahead()-g.Inflight()-requeued, 0))
 		}
 		if lowest == t.Next() || ts.Store.DB == nil {
 			continue

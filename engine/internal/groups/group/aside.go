@@ -77,8 +77,8 @@ func (gs *Set) otherDeployments(g *Group) []uint64 {
 	return slices.DeleteFunc(order.SortedKeys(deps), func(dep uint64) bool { return dep == 0 || !g.awaitsConsumer(dep) })
 }
 
-// mayRestore reports whether Admit would make the message at off undelivered.
-func (g *Group) mayRestore(off, dep uint64) bool {
+// MayRestore reports whether Admit would make the message at off undelivered.
+func (g *Group) MayRestore(off, dep uint64) bool {
 	return g.foreignAt(off, dep) || g.awaitsConsumer(dep) && off >= g.aside.from
 }
 
@@ -297,6 +297,12 @@ func (gs *Set) setAside(g *Group, b *block.Block, i uint32) {
 		g.Advance(off + 1)
 		return
 	}
+	gs.finishAhead(g, b, i)
+}
+
+// finishAhead adds the entry by which the group's cursors will pass an undelivered message.
+func (gs *Set) finishAhead(g *Group, b *block.Block, i uint32) {
+	off := b.Base + uint64(i)
 	l := g.insert(b, i)
 	g.epoch++
 	l.epoch, l.deliveredAt = g.epoch, gs.Store.Stamp.Cluster

@@ -23,7 +23,7 @@ type Chunk struct {
 	key          uint64 // the chunk's number in its group: Base >> Group.shift
 	Base         uint64 // the first offset of the range
 	slots        []Lease
-	notes        map[uint16]string // the last error text of each message that was released with one
+	notes        map[uint16]string // the error texts of the messages that were released with one: see firstNote
 	sizes        map[uint16]uint32 // the size of each unfinished message that was parked undelivered
 	live         int
 	unannounced  int    // the dead letters that wait for their notice
@@ -139,7 +139,7 @@ func (c *Chunk) find(low uint16) *Lease {
 func (c *Chunk) AppendRow(b []byte, g *Group, now int64) []byte {
 	n := 0
 	more := false // whether any message in the chunk needs the row's optional fields
-	sized, promised := false, false
+	sized, promised, marked := false, false, false
 	for i := range c.slots {
 		l := &c.slots[i]
 		if l.state == slotFree {
@@ -149,12 +149,13 @@ func (c *Chunk) AppendRow(b []byte, g *Group, now int64) []byte {
 			n++
 			more = more || v.retained || l.exempt != 0 || l.dep != 0 || c.noteOf(&v) != ""
 			sized, promised = sized || c.sizeOf(&v) > 0, promised || v.deleteBy != 0
+			marked = marked || v.jobMarks() != 0 || g.firstErrorIn(c, &v) != ""
 		}
 	}
 	if n == 0 {
 		return nil
 	}
-	b = append(b, store.RowVersion, proto.Flags(more, sized, promised))
+	b = append(b, store.RowVersion, proto.Flags(more, sized, promised, marked))
 	b = binary.AppendUvarint(b, uint64(n))
 	var low uint16
 	var granted int64
@@ -185,7 +186,7 @@ func (c *Chunk) AppendRow(b []byte, g *Group, now int64) []byte {
 		} else if l.coalesced {
 			state |= coalescedBit
 		}
-		if l.reason == wasRedriven && !l.Idle() {
+		if l.redriven() && !l.Idle() {
 			state |= redrivenBit
 		}
 		if l.flags&flagEarly != 0 {
@@ -218,6 +219,9 @@ func (c *Chunk) AppendRow(b []byte, g *Group, now int64) []byte {
 		}
 		if promised {
 			b = appendTime(b, cmp.Or(l.deleteBy, order.Never), l.expiry)
+		}
+		if marked {
+			b = codec.AppendBytes(append(b, l.jobMarks()), g.firstErrorIn(c, l))
 		}
 		low, granted, epoch, ms = l.low, l.deliveredAt, l.epoch, l.streamID.Ms
 	}
@@ -267,8 +271,8 @@ func ParseChunk(g *Group, key uint64, row []byte) (*Chunk, error) {
 	if v := r.Byte(); v != store.RowVersion {
 		return nil, store.RowError(store.RowChunk, v)
 	}
-	flags := r.Flags(3)
-	more, sized, promised := flags&1 != 0, flags&2 != 0, flags&4 != 0
+	flags := r.Flags(4)
+	more, sized, promised, marked := flags&1 != 0, flags&2 != 0, flags&4 != 0, flags&8 != 0
 	n := r.Count(10)
 	mask := uint64(1)<<g.shift - 1
 	if uint64(n) > mask+1 {
@@ -332,6 +336,10 @@ func ParseChunk(g *Group, key uint64, row []byte) (*Chunk, error) {
 		if l.reason == proto.ParkExpired && state&unsettledBit != 0 {
 			l.flags |= flagUnsettled
 		}
+		if marked {
+			l.parseJobMarks(&r)
+			c.setNote(firstNote|l.low, r.Text())
+		}
 		c.slots = append(c.slots, l)
 		prev = l
 	}
@@ -392,7 +400,7 @@ func (g *Group) addChunk(key uint64, c *Chunk) error {
 		if !g.Passed(c.offset(l), l.dep) {
 			g.ahead++
 		}
-		g.hasRedriven = g.hasRedriven || l.reason == wasRedriven
+		g.hasRedriven = g.hasRedriven || l.redriven()
 		if l.retained {
 			g.keep(c.offset(l))
 		}

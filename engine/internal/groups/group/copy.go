@@ -143,9 +143,9 @@ func (gs *Set) CopyGroup(t *topic.Topic, from *Group, p *CopyPlan) error {
 // copyLeases copies a group's unacknowledged set. Dead-lettered or acknowledged entries that were deleted from the stream are left out.
 func (gs *Set) copyLeases(g, from *Group, p *CopyPlan, now int64) error {
 	type placed struct {
-		off  uint64
-		l    Lease
-		note string
+		off         uint64
+		l           Lease
+		last, first string
 	}
 	var all []placed
 	from.Each(func(off uint64, entry *Lease) {
@@ -158,15 +158,15 @@ func (gs *Set) copyLeases(g, from *Group, p *CopyPlan, now int64) error {
 		if it.Block == nil && l.Idle() {
 			return // this deleted entry was copied only for another group's pending list
 		}
-		to := uint64(place)
-		l.flags, l.low = l.flags&flagEarly, uint16(to%(1<<g.shift))
+		to, first := uint64(place), from.FirstError(off, &l)
+		l.flags, l.low = l.flags&(flagEarly|flagCancelled|flagRequeued), uint16(to%(1<<g.shift))
 		if it.Block != nil && !l.retained && it.Expiry != order.Never {
 			l.expiry = now + (it.Expiry-now+999)/1000*1000 // rounded up to seconds, like the copied record's retention
 		}
 		if l.deleteBy != 0 && !l.retained {
 			l.deleteBy = max(l.deleteBy, l.expiry)
 		}
-		all = append(all, placed{to, l, from.RecordedError(off, &l)})
+		all = append(all, placed{to, l, from.RecordedError(off, &l), first})
 	})
 	slices.SortFunc(all, func(a, b placed) int { return cmp.Compare(a.off, b.off) })
 	for len(all) > 0 {
@@ -175,7 +175,8 @@ func (gs *Set) copyLeases(g, from *Group, p *CopyPlan, now int64) error {
 		c := &Chunk{slots: make([]Lease, 0, n), live: n, dirty: true}
 		for i := range all[:n] {
 			c.slots = append(c.slots, all[i].l)
-			c.setNote(all[i].l.low, all[i].note)
+			c.setNote(all[i].l.low, all[i].last)
+			c.setNote(firstNote|all[i].l.low, all[i].first)
 		}
 		if err := g.addChunk(key, c); err != nil {
 			return err

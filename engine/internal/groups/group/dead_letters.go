@@ -9,7 +9,6 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/storage/block"
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/internal/limits"
 )
 
 // A message is spent when the lease of its last allowed delivery (MaxDeliveries) has expired. Nothing is written at that moment: the state
@@ -28,7 +27,7 @@ func (g *Group) outOfTime(off uint64, l *Lease, at int64) bool {
 	if l.expiry > at || l.Idle() || !g.parksOnExpiry() {
 		return false
 	}
-	evenUndelivered := g.parking != nil || l.reason == wasRedriven && *g.level >= feature.Level7
+	evenUndelivered := g.parking != nil || l.redriven() && *g.level >= feature.Level7
 	return (l.Attempts() > 0 || evenUndelivered) && g.keepsDeadLetter(off, l) &&
 		(l.deleteBy == 0 || l.deleteBy > l.expiry || g.policy(l).insists())
 }
@@ -36,7 +35,7 @@ func (g *Group) outOfTime(off uint64, l *Lease, at int64) bool {
 // keepsDeadLetter reports whether a message that is out of deliveries becomes a dead letter. A deleted message does not, since it could be neither
 // shown nor redriven.
 func (g *Group) keepsDeadLetter(off uint64, l *Lease) bool {
-	return g.parks(l) && (*g.level < feature.Level2 || !g.Topic.Removed(off))
+	return !l.Cancelled() && g.parks(l) && (*g.level < feature.Level2 || !g.Topic.Removed(off))
 }
 
 // deadLetterRetention is how long a dead letter is kept by default. Below feature level 10, some are kept only
@@ -127,11 +126,16 @@ func (gs *Set) FailDelivery(g *Group, off uint64, l *Lease, retryAt int64, text 
 	case g.Exhausted(l):
 		g.Exhaust(off, l, gs.Store.Stamp.Cluster, proto.ParkReleased)
 		gs.NoteAcknowledged(g, off)
-	case g.outOfTime(off, l, retryAt), l.expiry <= retryAt && gs.Store.Level >= feature.Level10 && g.keepsDeadLetter(off, l):
+	case g.parksBefore(off, l, retryAt):
 		g.Exhaust(off, l, gs.Store.Stamp.Cluster, proto.ParkExpired)
 	default:
 		g.release(off, l, retryAt)
 	}
+}
+
+// parksBefore reports whether a message would become a dead letter before a delivery at the given time.
+func (g *Group) parksBefore(off uint64, l *Lease, at int64) bool {
+	return g.outOfTime(off, l, at) || l.expiry <= at && *g.level >= feature.Level10 && g.keepsDeadLetter(off, l)
 }
 
 // MayReject reports whether Reject would keep the message as a dead letter.
@@ -159,6 +163,9 @@ func (g *Group) Redrive(off uint64, l *Lease, at int64) {
 	l.flags &^= flagUnsettled
 	if *g.level >= feature.Level6 {
 		l.reason, g.hasRedriven = wasRedriven, true
+	}
+	if *g.level >= feature.Level10 {
+		l.reason, l.flags = wasRestarted, l.flags|flagRequeued
 	}
 	g.touch(off)
 	g.schedule(&g.retries, order.Timer{At: at, Off: off})
@@ -203,46 +210,16 @@ func (g *Group) Exhaust(off uint64, l *Lease, now int64, why proto.ParkReason) {
 	}
 }
 
-// Exhausted reports whether a pending entry has used all its allowed deliveries.
+// Exhausted reports whether a pending entry has used all its allowed deliveries, or is cancelled.
 func (g *Group) Exhausted(l *Lease) bool {
 	most := g.policy(l).maxDeliveries
-	return most > 0 && l.count-l.exempt >= most
+	return most > 0 && l.count-l.exempt >= most || l.Cancelled()
 }
 
 // lastDelivery reports whether the message's next delivery is the last that the group's MaxDeliveries allows.
 func (g *Group) lastDelivery(l *Lease) bool {
 	most := g.policy(l).maxDeliveries
 	return most > 0 && l.count-l.exempt >= most-1
-}
-
-// errorIsCurrent reports whether the message's stored error text is from its last delivery. Only a release stores a text, so a dead letter
-// whose last delivery ended in another way has the text of an earlier one.
-func (l *Lease) errorIsCurrent() bool {
-	return l.state != DeadLetter || l.reason != proto.ParkLeaseExpired && l.reason != proto.ParkMaxDeliveries
-}
-
-// RecordedError returns the error text from the entry's last release, if any. l must be the result of Group.View.
-func (g *Group) RecordedError(off uint64, l *Lease) string {
-	if c := g.chunk(off); c != nil && g.noteBytes > 0 && l.errorIsCurrent() {
-		return g.pager.open(c).notes[uint16(off-c.Base)]
-	}
-	return ""
-}
-
-// setLastError stores the error text with which a consumer released the message at off; empty text clears it. The message's chunk must be
-// in memory. Text that would exceed the group's byte limit is dropped.
-func (g *Group) setLastError(off uint64, text []byte) {
-	if g.noteBytes == 0 && len(text) == 0 {
-		return
-	}
-	c := g.chunk(off)
-	low := uint16(off - c.Base)
-	g.noteBytes -= len(c.notes[low])
-	delete(c.notes, low)
-	if g.noteBytes+len(text) <= limits.ReasonsPerGroupBytesMax {
-		c.setNote(low, string(text))
-		g.noteBytes += len(text)
-	}
 }
 
 // matchesFilter reports whether a dead letter satisfies the filter's time and error conditions.

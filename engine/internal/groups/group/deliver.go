@@ -114,6 +114,9 @@ func (gs *Set) RedeliveryIn(b *block.Block, i uint32, g *Group, l *Lease) proto.
 	d.Receipt.Epoch = l.epoch
 	d.Count, d.Handoffs = l.count, l.Handoffs()
 	d.Alone = l.expiredLeases() == expiredMax || l.expiredLeases() > 0 && g.Exhausted(l)
+	if l.reason == wasRestarted {
+		d.Attempt = l.Attempts()
+	}
 	if l.retained && l.expiry != order.Never {
 		d.ExpiresAt = gs.Store.WallAt(l.expiry)
 	}

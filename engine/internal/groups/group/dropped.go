@@ -124,7 +124,7 @@ func Needed(t *topic.Topic, b *block.Block, i uint32, now int64) bool {
 	for _, g := range Of(t).ByInc { // map order does not matter
 		// A group with a roster holds what it has set aside only if it also has a polling consumer, or if
 		// no other group takes the message.
-		if g.mayRestore(off, dep) {
+		if g.MayRestore(off, dep) {
 			if aside++; g.roster.standings == nil || g.roster.asked > 0 || aside == len(Of(t).ByInc) {
 				return true
 			}

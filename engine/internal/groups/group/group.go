@@ -212,7 +212,7 @@ func (g *Group) remove(off uint64, l *Lease) {
 		g.countDeadLetters(-1)
 		g.clearNotice(off, l)
 	}
-	g.setLastError(off, nil)
+	g.forgetErrors(off)
 	if l.retained {
 		l.retained = false
 		g.unkeep(off, off+1)
@@ -239,9 +239,7 @@ func (g *Group) StartLease(off uint64, l *Lease, now, visibility int64) {
 	if l.consumer != 0 {
 		g.setOwner(off, l, nil)
 	}
-	if l.state == Leased && l.expiredLeases() < expiredMax && *g.level >= feature.Level10 {
-		l.handoffs += 1 << expiredShift
-	}
+	g.countExpiredLease(l)
 	g.epoch++
 	l.epoch = g.epoch
 	l.count = l.NextCount()
@@ -302,11 +300,11 @@ func (g *Group) releaseAt(off uint64, l *Lease, at int64) {
 	g.schedule(&g.retries, order.Timer{At: at, Off: off})
 }
 
-// HandOff ends a lease without counting it as a failed delivery. The message is deliverable at once.
-func (g *Group) HandOff(off uint64, l *Lease, now int64) {
+// HandOff ends a lease without counting it as a failed delivery. The message is deliverable from the given time.
+func (g *Group) HandOff(off uint64, l *Lease, at int64) {
 	l.handoffs++
 	l.exempt = min(l.exempt+1, l.count)
-	g.releaseAt(off, l, now)
+	g.releaseAt(off, l, at)
 }
 
 // ExemptHold keeps the lease that a sender has just taken on its own message from counting against

@@ -101,6 +101,22 @@ func TestTransitionsKeepCountsTimersAndDirtyMarks(t *testing.T) {
 		{"XNACK", due, func(f *fixture, l *Lease) { nack(f, l, 1) }},
 		{"XNACK of the last delivery", counts{dead: 1}, func(f *fixture, l *Lease) { nack(f, l, 2) }},
 		{"purge", counts{lost: 6}, func(f *fixture, _ *Lease) { f.gs.Purge(f.Topic) }},
+		{"cancel a running lease", counts{inflight: 1, unacknowledged: 1, lost: 1}, func(f *fixture, l *Lease) { f.gs.Cancel(f.g, 0, l) }},
+		{"cancel a Valkey consumer's entry", counts{lost: 1}, func(f *fixture, l *Lease) {
+			f.gs.Claim(f.g, f.k, 0, l, f.Now(), 1)
+			f.reload()
+			f.gs.Cancel(f.g, 0, l)
+		}},
+		{"cancel an undelivered message", counts{inflight: 1, unacknowledged: 2, lost: 1}, func(f *fixture, _ *Lease) {
+			b, i := f.At(5)
+			f.gs.CancelUndelivered(f.g, b, i)
+		}},
+		{"snooze", counts{unacknowledged: 1}, func(f *fixture, l *Lease) { f.gs.Snooze(f.g, 0, l, f.Now()+1) }},
+		{"retry now", due, func(f *fixture, l *Lease) {
+			f.gs.FailDelivery(f.g, 0, l, f.Now()+1, []byte("why"))
+			f.reload()
+			f.gs.RetryNow(f.g, 0, l)
+		}},
 		{"extend", leased, func(f *fixture, l *Lease) {
 			f.g.Extend(0, l, f.Now()+2*visibility)
 			f.Advance(visibility * time.Millisecond)

@@ -26,7 +26,8 @@ func (gs *Set) SettleLate(g *Group, off uint64, l *Lease, v *proto.SettleView) e
 	case v.Op == proto.Acknowledge, v.Op == proto.AcknowledgeCoalesced:
 		g.Acknowledge(off, l)
 		gs.NoteAcknowledged(g, off)
-	case v.Op == proto.Release, v.Op == proto.Postpone, v.Op == proto.Reject, v.Op == proto.Extend && v.Visibility == 0:
+	case v.Op == proto.Release, v.Op == proto.Postpone, v.Op == proto.Reject, v.Op == proto.Snooze,
+		v.Op == proto.Extend && v.Visibility == 0:
 		l.flags &^= flagUnsettled
 		g.setLastError(off, v.Reason)
 		g.touch(off)

@@ -4,6 +4,7 @@ import (
 	"math"
 	"time"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 )
 
@@ -46,8 +47,21 @@ const (
 
 func (l *Lease) expiredLeases() uint16 { return l.handoffs >> expiredShift }
 
-// wasRedriven is the reason of a pending entry that was redriven at feature level 6 or later.
-const wasRedriven proto.ParkReason = math.MaxUint8
+// countExpiredLease must precede the step that takes an entry out of a lease that has expired.
+func (g *Group) countExpiredLease(l *Lease) {
+	if l.state == Leased && l.expiredLeases() < expiredMax && *g.level >= feature.Level10 {
+		l.handoffs += 1 << expiredShift
+	}
+}
+
+// A pending entry that was redriven has one of these reasons: wasRedriven from feature level 6, and from level 10
+// wasRestarted, which also starts its backoff again.
+const (
+	wasRedriven  proto.ParkReason = math.MaxUint8
+	wasRestarted proto.ParkReason = math.MaxUint8 - 1
+)
+
+func (l *Lease) redriven() bool { return l.reason >= wasRestarted }
 
 // State is the state of a Lease.
 type State uint8
@@ -89,6 +103,10 @@ const (
 	flagUnsettled
 	// flagUnannounced marks a dead letter that waits for its notice. It is set from feature level 9 on.
 	flagUnannounced
+	// flagCancelled marks the lease of a cancelled message, and flagRequeued a released message that is ready
+	// again on request. Both are set from feature level 10 on: see job.go.
+	flagCancelled
+	flagRequeued
 )
 
 // Forced backoff: from delivery number BackoffFrom, a retry waits at least 2^(count-32) seconds, up to backoffMax.
@@ -107,8 +125,14 @@ func backoff(count uint32) int64 {
 	return int64(backoffMax / time.Millisecond)
 }
 
-// Attempts counts a message's deliveries, except those that were given back without counting as failed (handoffs).
-func (l *Lease) Attempts() uint32 { return l.count - min(l.count, uint32(l.Handoffs())) }
+// Attempts counts a message's deliveries, except those that were given back without counting as failed (handoffs), and those
+// before a restart.
+func (l *Lease) Attempts() uint32 {
+	if l.reason == wasRestarted {
+		return l.count - min(l.count, l.exempt)
+	}
+	return l.count - min(l.count, uint32(l.Handoffs()))
+}
 
 // Due is when the message becomes deliverable again.
 func (l *Lease) Due() int64 {

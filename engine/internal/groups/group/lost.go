@@ -52,7 +52,7 @@ func (g *Group) LoseExpiredFrom(off uint64, beginning bool) {
 // recordsOffsets reports whether the group remembers which messages it loses for a reason. The other
 // reasons also take the message out of the topic.
 func (g *Group) recordsOffsets(why proto.LossReason) bool {
-	return (why == proto.LostMaxDeliveries || why == proto.LostSkipped || why == proto.LostDropped) &&
+	return (why == proto.LostMaxDeliveries || why == proto.LostSkipped || why == proto.LostDropped || why == proto.Cancelled) &&
 		*g.level >= feature.Level5
 }
 
@@ -82,6 +82,8 @@ func (g *Group) Outcome(off uint64, now int64) (proto.MessageState, proto.LossRe
 		return proto.StateAcknowledged, 0
 	case ledger.Uncertain:
 		return proto.StateFinished, 0
+	case proto.Cancelled:
+		return proto.StateCancelled, 0
 	}
 	return proto.StateLost, why
 }
@@ -109,9 +111,10 @@ func (g *Group) Skip(b *block.Block, i uint32, now int64) {
 	}
 }
 
-// RemoveAsLost removes a message from the unacknowledged set and counts it as lost, unless it was acknowledged. Group.Fold must have run.
+// RemoveAsLost removes a message from the unacknowledged set and counts it as lost, unless it was acknowledged or cancelled.
+// Group.Fold must have run.
 func (g *Group) RemoveAsLost(off uint64, l *Lease, why proto.LossReason) {
-	if l.state != AckedAhead {
+	if l.state != AckedAhead && !l.Cancelled() {
 		g.loseAt(off, why)
 	}
 	g.remove(off, l)
@@ -132,6 +135,9 @@ func (k EntryKind) lossOnExpiry() proto.LossReason {
 // lossOnGiveUp returns the loss reason for a message that used up its deliveries and does not become a dead letter. Replicas process the
 // end of its last lease at different times, so the result must not depend on that time.
 func (g *Group) lossOnGiveUp(l *Lease) proto.LossReason {
+	if l.Cancelled() {
+		return proto.NotLost
+	}
 	if g.parks(l) {
 		return proto.LostDeadLetterExpired
 	}
@@ -158,7 +164,7 @@ func (g *Group) lostAt(now int64) proto.Lost {
 		case s == nil || !s.Current(now):
 			g.EachIn(c, 0, order.Endless, func(off uint64, l *Lease) {
 				switch v, there := g.View(off, l, now); {
-				case there && v.state != AckedAhead:
+				case there && v.state != AckedAhead, l.Cancelled():
 				case g.spent(off, l, now), g.outOfTime(off, l, now):
 					add(g.lossOnGiveUp(l), 1)
 				case !there:

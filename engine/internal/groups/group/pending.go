@@ -292,7 +292,9 @@ func (g *Group) drop(off uint64, l *Lease) {
 
 // DropRemoved counts a pending entry as lost after its message was removed from the topic, and ends it as Group.drop does.
 func (g *Group) DropRemoved(off uint64, l *Lease) {
-	g.Lose(proto.LostRemoved, 1)
+	if !l.Cancelled() {
+		g.Lose(proto.LostRemoved, 1)
+	}
 	g.drop(off, l)
 }
 

@@ -164,7 +164,7 @@ func (g *Group) policy(l *Lease) retryPolicy {
 // parks reports whether a message is kept as a dead letter when it is given up. One that nobody has
 // received since its redrive always is: the subscription whose policy parked it may be gone.
 func (g *Group) parks(l *Lease) bool {
-	return g.parksUnder(g.policy(l)) || l.reason == wasRedriven && l.count == l.exempt
+	return g.parksUnder(g.policy(l)) || l.redriven() && l.count == l.exempt
 }
 
 // pinned reports whether a deployment has a subscription of its own.

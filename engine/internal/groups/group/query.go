@@ -53,6 +53,7 @@ func (g *Group) DueRetries(dep uint64, limit int, now int64) []order.Timer {
 // pending offset whose message is still stored, or order.Never.
 func (g *Group) Tally(info *proto.GroupInfo, deployment string, now int64) uint64 {
 	t, oldest := g.Topic, uint64(order.Never)
+	ready, retryDue := 0, false
 	counts := g.Selects(deployment)
 	parkedExpiry, unsent := int64(order.Never), 0
 	add := func(kind EntryKind, n int, count uint32, expiry int64) {
@@ -78,7 +79,7 @@ func (g *Group) Tally(info *proto.GroupInfo, deployment string, now int64) uint6
 		for _, k := range c.Summary.classes {
 			if counts(k.dep) {
 				add(k.kind, int(k.n), k.countMax, k.expiry)
-				unsent += int(k.unsent)
+				unsent, ready, retryDue = unsent+int(k.unsent), ready+int(k.requeued), retryDue || k.due <= now
 			}
 		}
 		return true
@@ -93,6 +94,10 @@ func (g *Group) Tally(info *proto.GroupInfo, deployment string, now int64) uint6
 		if v.unsent() {
 			unsent++
 		}
+		if v.requeued() {
+			ready++
+		}
+		retryDue = retryDue || v.Kind() == KindWaiting && v.Due() <= now
 		if add(v.Kind(), 1, v.count, v.expiry); !v.Idle() && !t.Removed(off) {
 			oldest = min(oldest, off)
 		}
@@ -102,7 +107,9 @@ func (g *Group) Tally(info *proto.GroupInfo, deployment string, now int64) uint6
 	}
 	if *g.level >= feature.Level10 {
 		info.ParkedUndelivered += unsent
+		info.RetryDue = retryDue
 	}
+	info.Ready, info.Unsettled = info.Ready+uint64(ready), info.Unsettled-ready
 	return oldest
 }
 
@@ -166,7 +173,7 @@ func (g *Group) LastPending(now int64) proto.StreamID {
 
 // StateOf returns a message's state in the group at now, and its entry in the unacknowledged set, if it has one.
 func (g *Group) StateOf(off, dep uint64, now int64) (proto.MessageState, Lease) {
-	if g.mayRestore(off, dep) {
+	if g.MayRestore(off, dep) {
 		return proto.StateReady, Lease{}
 	}
 	if l := g.Find(off); l != nil {
@@ -177,9 +184,11 @@ func (g *Group) StateOf(off, dep uint64, now int64) (proto.MessageState, Lease) 
 			return state, v
 		case v.state == DeadLetter:
 			return proto.StateParked, v
+		case v.Cancelled():
+			return proto.StateCancelled, v
 		case v.state == Leased && v.deadline > now:
 			return proto.StateLeased, v
-		case v.Due() > now:
+		case v.Due() > now && !v.requeued():
 			return proto.StateWaiting, v
 		}
 		return proto.StateReady, v
@@ -191,16 +200,27 @@ func (g *Group) StateOf(off, dep uint64, now int64) (proto.MessageState, Lease) 
 	return proto.StateReady, Lease{}
 }
 
-// LastError returns the error text of the latest release. For a dead letter without one, it returns the text of the reason for
-// dead-lettering.
-func (g *Group) LastError(off uint64, l *Lease) string {
-	if text := g.RecordedError(off, l); text != "" || l.state != DeadLetter || l.reason > proto.ParkReasonLast {
-		return text
+// EachRetained visits, from an offset on, the unfinished entries that are kept beyond their retention, if their kind is wanted. It returns the offset
+// at which visit returns false, or order.Endless.
+func (g *Group) EachRetained(from uint64, now int64, wanted func(EntryKind) bool, visit func(off uint64, l *Lease) bool) uint64 {
+	from, next := max(from, g.Topic.First()), uint64(order.Endless)
+	for c := range g.ChunksIn(from, order.Endless) {
+		s := c.Summary
+		if s != nil && (c.expired(now) || s.Current(now) && !(g.keepsIn(c) && s.has(func(k entryClass) bool { return wanted(k.kind) }))) {
+			continue
+		}
+		if !g.scanChunk(c, from, func(off uint64, l *Lease) bool {
+			v, there := g.View(off, l, now)
+			selected := there && v.retained && v.state != AckedAhead && wanted(v.Kind()) && !g.Topic.Removed(off)
+			if selected && !visit(off, &v) {
+				next = off
+			}
+			return next == order.Endless
+		}) {
+			break
+		}
 	}
-	if l.reason == proto.ParkExpired && l.count == 0 {
-		return "expired before its first delivery"
-	}
-	return proto.ParkReasons[l.reason].Text
+	return next
 }
 
 // Holder returns the name of the consumer with that number, or "" if it has been deleted.

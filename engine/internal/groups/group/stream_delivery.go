@@ -76,9 +76,11 @@ func (gs *Set) ForcePending(g *Group, k *Consumer, b *block.Block, i, count uint
 
 // AcknowledgePending ends a pending entry as XACK does.
 func (gs *Set) AcknowledgePending(g *Group, off uint64, l *Lease) {
+	if !l.Cancelled() {
+		g.acked++
+	}
 	g.drop(off, l)
 	gs.NoteAcknowledged(g, off)
-	g.acked++
 }
 
 // ReleasePending releases a pending entry with a new delivery count: it loses its owner and is due

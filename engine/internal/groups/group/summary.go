@@ -28,6 +28,7 @@ type summary struct {
 	deliveries uint32
 	released   uint32 // the same among the released messages
 	coalesced  bool   // some message waits to be acknowledged with another of its concurrency key
+	cancelled  bool   // some entry is already counted as cancelled, so the chunk cannot be counted as lost unread
 }
 
 // EntryKind classifies a message in the unacknowledged set, after expired leases have been processed.
@@ -67,6 +68,7 @@ type entryClass struct {
 	countMax uint32 // the highest delivery count, ignoring the maximum that XNACK FATAL sets
 	n        uint16
 	unsent   uint16 // those among them with Lease.unsent
+	requeued uint16 // those among them with Lease.requeued
 	low      uint16 // chunk-relative offset of the first message counted
 	dueLow   uint16
 	kind     EntryKind
@@ -91,10 +93,13 @@ func (c *Chunk) summarize(shift uint8, now int64, hash uint64) *summary {
 			s.offsets[off>>topic.WordShift-c.Base>>topic.WordShift] |= topic.OffsetBit(off)
 		}
 		s.firstExpiry, s.lastExpiry = min(s.firstExpiry, l.expiry), max(s.lastExpiry, l.expiry)
-		s.coalesced = s.coalesced || l.coalesced
+		s.coalesced, s.cancelled = s.coalesced || l.coalesced, s.cancelled || l.Cancelled()
 		k := s.classOf(l)
 		if k.n++; l.unsent() {
 			k.unsent++
+		}
+		if l.requeued() {
+			k.requeued++
 		}
 		k.expiry = min(k.expiry, l.expiry)
 		if l.count != math.MaxUint32 {
@@ -149,7 +154,7 @@ func (s *summary) Current(now int64) bool { return now < min(s.leaseEnd, s.first
 // have become a dead letter, which can have a longer retention.
 func (c *Chunk) expired(now int64) bool {
 	s := c.Summary
-	return s.lastExpiry <= now && s.leaseEnd == order.Never && !c.mayParkOnExpiry(now)
+	return s.lastExpiry <= now && s.leaseEnd == order.Never && !s.cancelled && !c.mayParkOnExpiry(now)
 }
 
 func (c *Chunk) mayParkOnExpiry(now int64) bool {
@@ -227,10 +232,10 @@ func (g *Group) passEvicted(c *Chunk, from, to uint64, passes func(dep, off uint
 }
 
 // discard removes all messages of an evicted chunk without reading them. It does nothing and returns false if one of the group's cursors
-// points into the chunk. lost maps a message's state to the reason under which it is counted as lost.
+// points into the chunk, or it has a cancelled entry. lost maps a message's state to the reason under which it is counted as lost.
 func (g *Group) discard(c *Chunk, lost func(EntryKind) proto.LossReason) bool {
 	ahead, ok := g.AheadIn(c)
-	if !ok {
+	if !ok || c.Summary.cancelled {
 		return false
 	}
 	for _, k := range c.Summary.classes {

@@ -246,8 +246,17 @@ func (ts *Set) PackOf(topic, base uint64) (number uint64, err error) {
 
 // LoadCopy fills a delivery from its message's dead-letter copy, if there is one.
 func (ts *Set) LoadCopy(topic, off uint64, d *proto.Delivery, contents bool) (ok bool, err error) {
-	_, size, err := ts.readCopy(topic, off, d, contents)
-	return size > 0, err
+	read := func() error {
+		_, size, err := ts.readCopy(topic, off, d, contents)
+		ok = size > 0
+		return err
+	}
+	if contents {
+		err = ts.Store.Reads.PassRow(read)
+	} else {
+		err = read()
+	}
+	return ok, err
 }
 
 // readCopy reads a dead-letter copy into d, and returns the message's deployment and the copy's size, which is 0 if there is none.

@@ -79,7 +79,7 @@ func (ts *Set) LoadStored(ds []proto.Delivery) (err error) {
 		case d.Body != nil:
 			continue
 		case d.ID.Kind == proto.KindDelayed:
-			ok, err = ts.loadStaged(d)
+			ok, err = ts.loadStaged(ds[i:])
 		default:
 			ok, err = p.load(d)
 		}
@@ -241,22 +241,39 @@ func (ts *Set) CheckPayload(topic, base uint64) (err error) {
 	return err
 }
 
-// loadStaged loads a delayed message's payload into d from its store.RowStaged row.
-func (ts *Set) loadStaged(d *proto.Delivery) (ok bool, err error) {
+// loadStaged loads the first of ds, a delayed message, from its store.RowStaged row. It also loads those that follow it in that row.
+func (ts *Set) loadStaged(ds []proto.Delivery) (ok bool, err error) {
 	defer ts.Store.RecoverCorruption(&err)
-	proto.SourceOf(d).Index = d.ID.Index
-	return ts.Store.Get(ts.Store.Key(store.RowStaged, d.Receipt.Topic, d.ID.Index), func(row []byte) error {
-		r := store.ReadRow(store.RowStaged, row)
+	topic, index := ds[0].Receipt.Topic, ds[0].ID.Index
+	proto.SourceOf(&ds[0]).Index = index
+	read := func(row []byte) error {
+		r, rest := store.ReadRow(store.RowStaged, row), ds
 		for range r.Count(proto.RecordBytesMin + 1) {
-			if r.Uvarint() == uint64(d.ID.Pos) {
-				err := fill(d, &r.Reader, d.ID.Index)
-				detach(d)
+			d := &rest[0]
+			if r.Uvarint() != uint64(d.ID.Pos) {
+				r.Bytes()
+				continue
+			}
+			record := r.Reader
+			if err := fill(d, &record, index); err != nil {
 				return err
 			}
+			detach(d)
 			r.Bytes()
+			if rest = rest[1:]; len(rest) == 0 || rest[0].ID.Kind != proto.KindDelayed || rest[0].ID.Index != index || rest[0].Receipt.Topic != topic {
+				break
+			}
 		}
-		return cmp.Or(r.Err(), proto.ErrMalformed)
+		if len(rest) == len(ds) {
+			return cmp.Or(r.Err(), proto.ErrMalformed)
+		}
+		return nil
+	}
+	err = ts.Store.Reads.PassRow(func() (err error) {
+		ok, err = ts.Store.Get(ts.Store.Key(store.RowStaged, topic, index), read)
+		return err
 	})
+	return ok, err
 }
 
 // LoadEntries loads the entries' fields, and marks entries that were removed meanwhile as Deleted. DBMu must be held.

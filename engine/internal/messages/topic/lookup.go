@@ -69,6 +69,9 @@ func (ts *Set) storedBlock(t *Topic, off, bound uint64) (found *block.Block, err
 		if found != nil && found.Base < off {
 			break // a retry or a claim: a scan asks for the start of a block
 		}
+		if found != nil && t.skipMarked(b.End()) > b.End()+ReadAhead {
+			break // the next header may lie behind the tombstones of many deleted blocks
+		}
 	}
 	return found, c.Err()
 }
@@ -130,7 +133,10 @@ func (ts *Set) FirstLive(t *Topic, hint *block.Block, off uint64, now int64, adv
 	if hint == nil {
 		hint = t.front
 	}
-	for expired := 0; off < t.next || ts.Store.SeeLaterRows; {
+	for expired := 0; ; {
+		if off = t.skipMarked(off); off >= t.next && !ts.Store.SeeLaterRows {
+			break
+		}
 		b := hint
 		if b == nil || off < b.Base || off >= b.End() {
 			var err error
@@ -271,7 +277,7 @@ func (ts *Set) blockBefore(t *Topic, off uint64) (b *block.Block, err error) {
 
 // LastLive returns the last entry below off that is live at now, or a nil block.
 func (ts *Set) LastLive(t *Topic, hint *block.Block, off uint64, now int64) (*block.Block, uint32, error) {
-	for off > t.first {
+	for off = t.skipMarkedBack(off); off > t.first; off = t.skipMarkedBack(off) {
 		b := hint
 		if b == nil || off <= b.Base || off > b.End() {
 			var err error

@@ -83,6 +83,45 @@ func (t *Topic) Removed(off uint64) bool {
 	return c != nil && c.has(off&store.ChunkMask)
 }
 
+// skipMarked returns the first offset from off on that is not marked as removed.
+func (t *Topic) skipMarked(off uint64) uint64 {
+	for t.marked > 0 {
+		c := t.Marks[off>>store.ChunkShift]
+		if c == nil {
+			break
+		}
+		if c.n > store.ChunkMask {
+			off = (off | store.ChunkMask) + 1
+			continue
+		}
+		if kept := ^c.bits[off&store.ChunkMask/64] >> (off % 64); kept != 0 {
+			return off + uint64(bits.TrailingZeros64(kept))
+		}
+		off = (off | 63) + 1
+	}
+	return off
+}
+
+// skipMarkedBack returns the start of the run of offsets that are marked as removed and end before off.
+func (t *Topic) skipMarkedBack(off uint64) uint64 {
+	for t.marked > 0 && off > 0 {
+		last := off - 1
+		c := t.Marks[last>>store.ChunkShift]
+		if c == nil {
+			break
+		}
+		if c.n > store.ChunkMask {
+			off = last &^ store.ChunkMask
+			continue
+		}
+		if kept := ^c.bits[last&store.ChunkMask/64] << (63 - last%64); kept != 0 {
+			return off - uint64(bits.LeadingZeros64(kept))
+		}
+		off = last &^ 63
+	}
+	return off
+}
+
 // MarkWord returns the removal marks of the 64 aligned offsets that include off.
 func (t *Topic) MarkWord(off uint64) uint64 {
 	if c := t.Marks[off>>store.ChunkShift]; c != nil {
@@ -150,11 +189,7 @@ func (t *Topic) mark(off uint64) {
 	t.dirty = true
 	t.recheckCopy(off)
 	if off == t.first { // the first entry was removed: advance the start of the log past it and any removed ones that follow
-		next := off + 1
-		for t.Removed(next) {
-			next++
-		}
-		t.RemoveBelow(next)
+		t.RemoveBelow(t.skipMarked(off + 1))
 		return
 	}
 	key, low := off>>store.ChunkShift, off&store.ChunkMask

@@ -66,6 +66,9 @@ type Iterator interface {
 	SeekGE(key []byte) bool
 	SeekPrefixGE(key []byte) bool
 	SeekLT(key []byte) bool
+	SeekGEWithLimit(key, limit []byte) pebble.IterValidityState
+	NextWithLimit(limit []byte) pebble.IterValidityState
+	Stats() pebble.IteratorStats
 	SetBounds(from, to []byte)
 	Valid() bool
 	Key() []byte

@@ -127,6 +127,8 @@ type Options struct {
 	Log        Log
 	InLogBytes uint64
 	Logger     hclog.Logger
+	// Gate is shared by the sets on one disk. If it is nil, the set has its own.
+	Gate *Gate
 	// Spawn runs the chunk writer in the background. Fail is called when a write fails.
 	Spawn func(func())
 	Fail  func(error)
@@ -181,6 +183,9 @@ type Set struct {
 
 // New returns an empty set. Load adds the packs of a checkpoint.
 func New(o Options) *Set {
+	if o.Gate == nil {
+		o.Gate = NewGate()
+	}
 	return &Set{o: o, fs: o.FS, queue: newPackQueue(o.Spawn, o.Fail), list: make(map[uint64]*pack), open: make(map[uint64]vfs.File)}
 }
 

@@ -74,9 +74,20 @@ func (p *Set) damaged(at Place, read []byte) error {
 
 func isZero(b []byte) bool { return !slices.ContainsFunc(b, func(c byte) bool { return c != 0 }) }
 
-func (p *Set) readAt(at Place, buf []byte) error {
+func (p *Set) readAt(at Place, buf []byte) (err error) {
+	for done := 0; done < len(buf) && err == nil; {
+		err = p.o.Gate.Pass(len(buf)-done, func(size int) error {
+			done += size
+			return p.readPiece(at, buf[done-size:done], done-size)
+		})
+	}
+	return err
+}
+
+// readPiece reads the bytes that are skip bytes into a payload.
+func (p *Set) readPiece(at Place, buf []byte, skip int) error {
 	return p.use(at.Pack, func(f vfs.File) error {
-		switch n, err := f.ReadAt(buf, int64(at.offset)); {
+		switch n, err := f.ReadAt(buf, int64(at.offset)+int64(skip)); {
 		case n == len(buf):
 			return nil
 		case err == nil || errors.Is(err, io.EOF):

@@ -88,6 +88,11 @@ func (b *Buffer) Scan(from, to []byte, visit func(key, value []byte) bool) error
 	return b.active.Scan(from, to, visit)
 }
 
+// Step implements kv.Rows.
+func (b *Buffer) Step(from, to []byte, skips *kv.Skips, visit func(key, value []byte) bool) ([]byte, error) {
+	return b.active.Step(from, to, skips, visit)
+}
+
 // Set implements kv.Rows.
 func (b *Buffer) Set(key, value []byte) {
 	b.note(key, xxhash.Sum64(value))

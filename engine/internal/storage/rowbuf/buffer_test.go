@@ -71,6 +71,14 @@ func testBuffer(t *testing.T, cacheBytes int64) {
 		if err != nil || !maps.Equal(got, want) || len(keys) != len(want) || !slices.IsSorted(keys) {
 			t.Fatalf("%s has %d rows, want %d in order: %v", what, len(keys), len(want), err)
 		}
+		var whole, stepped []string
+		err = b.Scan(nil, nil, func(key, _ []byte) bool { whole = append(whole, string(key)); return true })
+		for from := []byte{}; from != nil && err == nil; {
+			from, err = b.Step(from, nil, new(kv.Skips(rng.IntN(20))), func(key, _ []byte) bool { stepped = append(stepped, string(key)); return true })
+		}
+		if err != nil || !slices.Equal(stepped, whole) {
+			t.Fatalf("steps through %s find %d rows, and a scan %d: %v", what, len(stepped), len(whole), err)
+		}
 	}
 	// splice applies a delta that arrives in pieces of random sizes.
 	splice := func() {

@@ -1,7 +1,7 @@
 package rowbuf
 
 import (
-	"bytes"
+	"slices"
 
 	"tercet.dev/tercet/engine/kv"
 )
@@ -29,6 +29,9 @@ const (
 	sliceRowsMin  = 16
 	sliceRowsMax  = 512
 	sliceBytesMax = 1 << 20
+	sliceSkips    = 8 * kv.StepSkips
+	// The rows of a batch share blocks of memory.
+	sliceBlockBytes = 32 << 10
 )
 
 type row struct{ key, value []byte }
@@ -36,7 +39,7 @@ type row struct{ key, value []byte }
 // Scan implements kv.RowReader.
 func (g *Guarded) Scan(from, to []byte, visit func(key, value []byte) bool) error {
 	for limit := sliceRowsMin; ; limit = min(2*limit, sliceRowsMax) {
-		slice, more, err := g.slice(from, to, limit)
+		slice, resume, err := g.slice(from, to, limit)
 		if err != nil {
 			return err
 		}
@@ -45,24 +48,40 @@ func (g *Guarded) Scan(from, to []byte, visit func(key, value []byte) bool) erro
 				return nil
 			}
 		}
-		if !more {
+		if resume == nil {
 			return nil
 		}
-		from = append(slice[len(slice)-1].key, 0)
+		from = resume
 	}
 }
 
-func (g *Guarded) slice(from, to []byte, limit int) (slice []row, more bool, err error) {
+// Step implements kv.RowReader. It never ends early, since it holds the lock only briefly whatever was deleted.
+func (g *Guarded) Step(from, to []byte, _ *kv.Skips, visit func(key, value []byte) bool) ([]byte, error) {
+	return nil, g.Scan(from, to, visit)
+}
+
+// slice copies the next rows. resume is nil if they are the last.
+func (g *Guarded) slice(from, to []byte, limit int) (slice []row, resume []byte, err error) {
 	rows, err := g.Lock()
 	if err != nil {
-		return nil, false, err
+		return nil, nil, err
 	}
 	defer g.Unlock()
-	size := 0
-	err = rows.Scan(from, to, func(key, value []byte) bool {
-		slice, size = append(slice, row{bytes.Clone(key), bytes.Clone(value)}), size+len(key)+len(value)
-		more = len(slice) == limit || size >= sliceBytesMax
-		return !more
+	var copies []byte
+	size, full := 0, false
+	resume, err = rows.Step(from, to, new(sliceSkips), func(key, value []byte) bool {
+		n := len(key) + len(value)
+		if n > cap(copies)-len(copies) {
+			copies = make([]byte, 0, max(n, min(n*(limit-len(slice)), sliceBlockBytes)))
+		}
+		copies = append(append(copies, key...), value...)
+		copied := slices.Clip(copies[len(copies)-n:])
+		slice, size = append(slice, row{copied[:len(key):len(key)], copied[len(key):]}), size+n
+		full = len(slice) == limit || size >= sliceBytesMax
+		return !full
 	})
-	return slice, more, err
+	if full {
+		resume = append(slice[len(slice)-1].key, 0)
+	}
+	return slice, resume, err
 }

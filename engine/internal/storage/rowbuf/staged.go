@@ -158,29 +158,44 @@ func (s *spliced) Get(key []byte) ([]byte, bool, error) {
 }
 
 func (s *spliced) Scan(from, to []byte, visit func(key, value []byte) bool) error {
+	_, err := s.Step(from, to, nil, visit)
+	return err
+}
+
+func (s *spliced) Step(from, to []byte, skips *kv.Skips, visit func(key, value []byte) bool) (resume []byte, err error) {
 	c, more := s.delta.seek(from), true
 	// visitBelow visits the transaction's changed rows whose keys are below stop, or all of them if stop is nil. It reports whether the
 	// next changed row has exactly the key stop.
 	visitBelow := func(stop []byte) bool {
 		for ; more && c.valid(); c.next() {
 			key, value := c.row()
-			if order := bytes.Compare(key, stop); stop != nil && order >= 0 {
+			switch order := bytes.Compare(key, stop); {
+			case stop != nil && order >= 0:
 				return order == 0
+			case value != nil:
+				more = visit(key, value)
+			case !skips.Take(1):
+				more, resume = false, append(bytes.Clone(key), 0)
 			}
-			more = value == nil || visit(key, value)
 		}
 		return false
 	}
-	err := s.base.Scan(from, to, func(key, value []byte) bool {
+	paused, err := s.base.Step(from, to, skips, func(key, value []byte) bool {
 		if changed := visitBelow(key); more && !changed {
 			more = visit(key, value)
 		}
 		return more
 	})
-	if err == nil {
+	switch {
+	case err != nil:
+	case paused == nil:
 		visitBelow(to)
+	default:
+		if visitBelow(paused); more {
+			resume = paused
+		}
 	}
-	return err
+	return resume, err
 }
 
 func (s *spliced) Changes(visit func(key string, value []byte) bool) {

@@ -165,30 +165,3 @@ func (k *seeker) close() {
 		k.iter = nil
 	}
 }
-
-// Scan implements kv.RowReader.
-func (s *store) Scan(from, to []byte, visit func(key, value []byte) bool) (err error) {
-	bounds := pebble.IterOptions{LowerBound: append(s.prefix, from...), UpperBound: append(s.prefix, to...)}
-	if to == nil {
-		bounds.UpperBound = kv.PrefixEnd(s.prefix)
-	}
-	if bytes.Compare(bounds.LowerBound, bounds.UpperBound) >= 0 {
-		return nil
-	}
-	it, err := s.source.NewIter(&bounds)
-	if err != nil {
-		return err
-	}
-	defer func() { // deferred, because visit may panic
-		if err = cmp.Or(err, it.Close()); err != nil {
-			s.failed(err)
-		}
-	}()
-	for it.First(); it.Valid(); it.Next() {
-		value, err := it.ValueAndErr()
-		if err != nil || !visit(it.Key()[len(s.prefix):], value) {
-			return err
-		}
-	}
-	return nil
-}

@@ -53,6 +53,14 @@ func (st *Store) blobGarbageRatio() float64 {
 	return 0.3
 }
 
+// compactionConcurrency returns the usual and the highest number of concurrent compactions.
+func (st *Store) compactionConcurrency() (usual, most int) {
+	if st.Reads.Narrow() {
+		return 1, 1
+	}
+	return 1, 2
+}
+
 // listener returns the handlers of Pebble's events.
 func (st *Store) listener() *pebble.EventListener {
 	// Pebble reports a failure with its lock held, so the pause is in the retry's other events.

@@ -20,6 +20,7 @@ const (
 	RowTurn         = 't' // topic, group, key -> the key's last delivery in a fair group; checkpoint
 	RowBucket       = 'r' // topic, group, key -> the key's token bucket; checkpoint, from feature level 4
 	RowIntake       = 'N' // session ID -> client session; checkpoint
+	RowConnection   = 'n' // connection ID -> record of a connector's connection; without an ID, the table's counters; checkpoint, from level 10
 	RowState        = 'S' // applied index and other shard-wide state; checkpoint
 	RowKey          = 'K' // class, bucket, hash prefix -> idempotency keys; checkpoints merge in new keys
 	RowDue          = 'D' // due time, topic, raft index -> delayed messages; checkpoints remove the cancelled and rescheduled ones

@@ -16,7 +16,7 @@ const PackBytes = 64 << 20
 func (st *Store) NewPacks(dir string) *pack.Set {
 	o := &st.Config
 	return pack.New(pack.Options{FS: &writebackFS{FS: o.FS, writes: &st.Progress}, Dir: dir, Limit: uint64(o.PackBytes), Log: o.Log, InLogBytes: uint64(o.InLogBytes),
-		Logger: o.Logger, Spawn: o.Spawn, Fail: st.Fail, Repairs: o.Peers != nil,
+		Gate: st.Reads, Logger: o.Logger, Spawn: o.Spawn, Fail: st.Fail, Repairs: o.Peers != nil,
 		SyncDir: func() error { return SyncDir(o.FS, dir) },
 		Corrupt: func(file, detail string) error {
 			return &CorruptError{File: file, Detail: detail, Remedy: remedyPack}

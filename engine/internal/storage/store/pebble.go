@@ -73,7 +73,7 @@ func pebbleOptions(st *Store, mode OpenMode) *pebble.Options {
 		LBaseMaxBytes:               4 * writeBuffer, // about what each compaction of level 0 adds to it
 		BytesPerSync:                256 << 10,
 		FlushDelayDeleteRange:       10 * time.Second,
-		CompactionConcurrencyRange:  func() (int, int) { return 1, 2 },
+		CompactionConcurrencyRange:  st.compactionConcurrency,
 		Logger:                      pebbleLogger{st.Config.Logger.Named("pebble"), st},
 	}
 	// Store delayed payloads in blob files, so that compactions do not rewrite them. Compression is off, because its CPU cost per message

@@ -63,6 +63,7 @@ type Store struct {
 	Installed *State
 	Swept     int64       // expired blocks are removed up to this time, in units of ExpiryUnit
 	Pressure  atomic.Bool // the disk is nearly full
+	Reads     *pack.Gate  // bounds the reads of payloads
 
 	// tightest is what SetTightest has stored.
 	tightest atomic.Pointer[budget.Voter]
@@ -130,6 +131,7 @@ type Store struct {
 // New returns a store with no database open.
 func New(c Config) *Store {
 	st := new(Store).Init(c)
+	st.Reads = pack.NewGate()
 	st.ResetSpill()
 	return st
 }

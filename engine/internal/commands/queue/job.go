@@ -1,0 +1,90 @@
+package queue
+
+import (
+	"slices"
+
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/internal/shard"
+	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// ChangeJobs applies proto.Job.
+func ChangeJobs(sh *shard.Shard, c *proto.Job, res *proto.Result) error {
+	if sh.Store.Level < feature.Level10 || len(c.IDs) > limits.ParkedPerCommandMax {
+		res.Code = errs.BadRequest
+		return nil
+	}
+	g, code := sh.Groups.Find(c.Topic, c.Group)
+	if code != errs.OK {
+		res.Code = code
+		return nil
+	}
+	g.RaiseVersion()
+	sh.Groups.Enter(g, c.Kind())
+	res.Codes = slices.Grow(res.Codes, len(c.IDs))
+	for _, id := range c.IDs {
+		code, err := changeJob(sh, g, c, id)
+		if err != nil {
+			return err
+		}
+		res.Codes = append(res.Codes, code)
+		sh.Groups.Pager.TrimInApply()
+	}
+	sh.Store.DirtyBytes.Add(int64(24 * len(c.IDs)))
+	sh.Groups.RecheckWaiters(g)
+	return nil
+}
+
+func changeJob(sh *shard.Shard, g *group.Group, c *proto.Job, id proto.MessageID) (errs.Code, error) {
+	off, stored, err := sh.Topics.OffsetOf(g.Topic, id)
+	if err != nil {
+		return errs.OK, err
+	}
+	var l *group.Lease
+	if stored && !g.Topic.Removed(off) {
+		l = g.Find(off)
+	}
+	switch {
+	case l == nil || l.State() == group.AckedAhead:
+		return changeUndelivered(sh, g, c, id)
+	case l.Cancelled():
+		return errs.AlreadyAcknowledged, nil
+	case c.Op == proto.RetryJob && l.Running():
+		return errs.LeasedElsewhere, nil
+	case c.DryRun:
+	case c.Op == proto.CancelJob:
+		sh.Groups.Cancel(g, off, l)
+	default:
+		sh.Groups.RetryNow(g, off, l)
+	}
+	return errs.OK, nil
+}
+
+// changeUndelivered is changeJob for a message that is neither pending nor a dead letter. Replicas reclaim an expired message at
+// different times, so the code does not tell it from one that is gone.
+func changeUndelivered(sh *shard.Shard, g *group.Group, c *proto.Job, id proto.MessageID) (errs.Code, error) {
+	now := sh.Store.Stamp.Cluster
+	b, i, err := sh.Topics.ByID(g.Topic, id)
+	switch {
+	case err != nil:
+		return errs.OK, err
+	case b == nil:
+		run, _, delayed, err := sh.Delays.FindDelayed(g.Topic, id)
+		if delayed && run.Expiry() > now {
+			return errs.NotYetVisible, err
+		}
+		return errs.MessageNotFound, err
+	case b.Expiry(i) <= now:
+		return errs.MessageNotFound, nil
+	case g.MayRestore(b.Base+uint64(i), b.Dep(i)):
+		return errs.Conflict, nil
+	case !g.Undelivered(b, i, now) || !g.Reaches(b, i):
+		return errs.AlreadyAcknowledged, nil
+	case c.Op == proto.CancelJob && !c.DryRun:
+		sh.Groups.CancelUndelivered(g, b, i)
+	}
+	return errs.OK, nil
+}

@@ -1,0 +1,49 @@
+package queue
+
+import (
+	"slices"
+
+	"tercet.dev/tercet/engine/internal/shard"
+	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/internal/errs"
+)
+
+// locateTopicsMax bounds the topics that one query searches.
+const locateTopicsMax = 4096
+
+// locateRequest asks for the topic of a message. An ID does not name it, and an index would cost every publish a row, so the
+// topics are searched in order of creation.
+type locateRequest struct {
+	id   proto.MessageID
+	from uint64
+}
+
+type location struct {
+	topics []proto.TopicInfo // at most one, with only its name
+	next   uint64
+}
+
+func (l location) answer() (proto.Answer, []uint64) {
+	return proto.Answer{Topics: l.topics, Next: l.next}, nil
+}
+
+func (r locateRequest) run(sh *shard.Shard, now int64) (location, error) {
+	var incs []uint64
+	for inc, t := range sh.Topics.ByInc {
+		if inc >= r.from && !sh.Store.Hidden(t.Name) {
+			incs = append(incs, inc)
+		}
+	}
+	slices.Sort(incs)
+	for n, inc := range incs {
+		if n == locateTopicsMax {
+			return location{next: inc}, nil
+		}
+		name := sh.Topics.ByInc[inc].Name
+		_, err := timelineRequest{name, r.id}.run(sh, now)
+		if errs.CodeOf(err) != errs.MessageNotFound {
+			return location{topics: []proto.TopicInfo{{Name: name}}}, err
+		}
+	}
+	return location{}, nil
+}

@@ -1,0 +1,44 @@
+package proto
+
+// CmdJob is the kind of Job.
+const CmdJob Kind = 24
+
+// JobOp is what a Job command does with its messages.
+type JobOp uint8
+
+// The operations on single messages of a group.
+const (
+	// CancelJob ends a message in the group, and counts it as cancelled. A lease of the queue protocol stays until it is
+	// settled or ends, and cannot be extended.
+	CancelJob JobOp = 1
+	// RetryJob makes a waiting message ready, and redrives a dead letter.
+	RetryJob JobOp = 2
+)
+
+// Job changes up to limits.ParkedPerCommandMax messages in one group. It needs feature level 10.
+//
+// Result.Codes has a code for each ID:
+//   - errs.OK, also for the retry of a message that is ready;
+//   - errs.MessageNotFound;
+//   - errs.NotYetVisible if the message is delayed;
+//   - errs.AlreadyAcknowledged if the group has finished with it in any way, as by cancelling it;
+//   - errs.LeasedElsewhere for the retry of a leased message;
+//   - errs.Conflict if the group has set the message aside.
+type Job struct {
+	Topic, Group string
+	Op           JobOp
+	IDs          []MessageID
+	// DryRun only returns the codes.
+	DryRun bool
+}
+
+// Kind implements Command.
+func (c *Job) Kind() Kind { return CmdJob }
+
+// AppendTo implements Command.
+func (c *Job) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
+
+func (c *Job) layout(f coder) coder {
+	f = f.text(&c.Topic, &c.Group).enum((*uint8)(&c.Op), uint8(CancelJob), uint8(RetryJob))
+	return f.flags(&c.DryRun).messageIDs(&c.IDs)
+}
