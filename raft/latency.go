@@ -20,6 +20,8 @@ type latency struct {
 	timers recent.Mean
 	// suspectSince is when this node's disk became a suspect, or nil (see yield.go).
 	suspectSince atomic.Pointer[time.Time]
+	// limitUntil is when the limit on reads ends. Only Node.exchange uses it.
+	limitUntil time.Time
 }
 
 func (l *latency) observeSync(d time.Duration) {

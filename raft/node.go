@@ -81,6 +81,8 @@ type testHooks struct {
 	earlyElections bool
 	// repairPatience overrides rebuild.Patience, when not zero.
 	repairPatience time.Duration
+	// shortageMin overrides the constant, when not zero.
+	shortageMin time.Duration
 	// noWatermark acknowledges publishes once a majority has them, without waiting for the in-sync zones, which deliberately violates
 	// invariant R4.
 	noWatermark bool

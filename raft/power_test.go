@@ -36,12 +36,14 @@ func testSeed(t *testing.T) uint64 {
 // machines are the simulated disks under a cluster: one for the log, one for the store, per node; or one for both, so that messages stay
 // in the log.
 type machines struct {
-	one   bool
-	kept  int // segments of the log that the store kept when the power failed
-	mu    sync.Mutex
-	logs  map[string]*sim.Disk
-	store map[string]*memfs.FS
-	rnd   *rand.Rand
+	one bool
+	// shortLog is testHooks.shortLog.
+	shortLog bool
+	kept     int // segments of the log that the store kept when the power failed
+	mu       sync.Mutex
+	logs     map[string]*sim.Disk
+	store    map[string]*memfs.FS
+	rnd      *rand.Rand
 }
 
 func newMachines(seed uint64) *machines {
@@ -63,7 +65,7 @@ func (m *machines) use(cfg *Config) {
 		cfg.test.fs, cfg.test.oneDisk, cfg.test.inLogBytes = m.logs[cfg.Name].Store(), true, 1
 	}
 	cfg.test.checkpointLogBytes = 1 << 20
-	cfg.test.keepLogBytes, cfg.test.shortLog = 1<<20, true
+	cfg.test.keepLogBytes, cfg.test.shortLog = 1<<20, m.shortLog
 	cfg.test.installGrace = time.Millisecond
 	cfg.WALSegmentSize = 256 << 10
 }
@@ -165,7 +167,7 @@ func TestPowerLossDuringInstall(t *testing.T) {
 	}
 	rnd := rand.New(rand.NewPCG(seed, 5))
 	m := newMachines(seed)
-	m.one = true
+	m.one, m.shortLog = true, true
 	c := newCluster(t, m.use)
 	c.start(founders...)
 	c.inSync(3)

@@ -23,7 +23,7 @@ func (n *Node) Propose(ctx context.Context, p Proposal) (Reply, error) {
 	}
 	reply, refused := n.sessions.Do(ctx, c)
 	if refused != nil {
-		return Reply{}, n.explain(refused)
+		return Reply{}, n.explain(c.Failure(refused))
 	}
 	if p.Bare && reply.Bare && !reply.Wrapped() {
 		return reply, nil
@@ -36,7 +36,7 @@ func (n *Node) Propose(ctx context.Context, p Proposal) (Reply, error) {
 func (n *Node) withPayloads(c *proposal.Call, reply *Reply, reserve func(context.Context, int64) bool) (Reply, error) {
 	var err error
 	if reply.Wrapped() {
-		err = n.unwrap(reply, reserve)
+		err = n.unwrap(reply, reserve, c.Tagged())
 	} else if needsRead(reply) {
 		err = n.replica.Service.Load(c, &reply.Result)
 	}
@@ -70,7 +70,7 @@ func (n *Node) Submit(p Proposal, done func(Reply, error)) {
 	n.sessions.Submit(c, func(c *proposal.Call) {
 		switch reply, refused := c.Outcome(); {
 		case refused != nil:
-			done(Reply{}, n.explain(refused))
+			done(Reply{}, n.explain(c.Failure(refused)))
 		case !needsRead(reply):
 			done(n.withPayloads(c, reply, reserve))
 		case !n.tasks.Go(func() { done(n.withPayloads(c, reply, reserve)) }):

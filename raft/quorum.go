@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/peer"
 	"tercet.dev/tercet/raft/internal/replica"
@@ -115,7 +116,7 @@ func (q quorumView) health(inSync, intended int) (Health, string) {
 		return Electing, "a leader election is in progress; it usually takes up to two seconds"
 	case len(q.lostVoters) > 0:
 		return Degraded, "unreachable: " + strings.Join(q.lostVoters, ", ") +
-			"; start the node, or if its data is lost run: tercet cluster replace NODE"
+			"; start the node, or if its data is lost run: " + shell.Command("tercet cluster replace %s", q.lostVoters[0])
 	case q.voters < intended && len(q.cutOff) > 0:
 		return Degraded, strings.Join(q.cutOff, "; ") + "; check that it runs, and open that port to the other nodes"
 	case q.voters < intended:

@@ -24,6 +24,7 @@ import (
 // stands still for a moment would depose the leader.
 func ruled(t *testing.T, tweak func(*Config)) *cluster {
 	m := newMachines(1)
+	m.shortLog = true
 	c := newCluster(t, func(cfg *Config) {
 		m.use(cfg)
 		cfg.WALSegmentSize, cfg.test.raftTimeout = 4<<20, time.Hour

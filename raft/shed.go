@@ -1,24 +1,45 @@
 package raft
 
 import (
+	"cmp"
 	"context"
 	"math"
+	"slices"
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
 )
 
-// shedTimeout bounds one round of shed, after which it reads the free space again.
-const shedTimeout = 5 * time.Second
+const (
+	// shedTimeout bounds one round of shed, after which it reads the free space again.
+	shedTimeout = 5 * time.Second
+	// shortageMin is how long space must be short before dead letters give way. Another program may fill a disk for a moment.
+	shortageMin = 30 * time.Second
+)
 
 // shed has the leader remove dead letters that were never delivered, while they exceed their shared limit or the space that the
-// fullest disk has left above its reserve. They are thus gone by the time that publishes would be refused.
+// fullest disk has had above its reserve throughout shortageMin. Every node watches the disks, so a new leader need not wait.
 func (n *Node) shed() {
+	rooms := newRooms(cmp.Or(n.cfg.test.shortageMin, shortageMin))
 	for n.tasks.Sleep(context.Background(), exchangeEvery) == nil {
+		room := rooms.add(n.diskRoom())
 		if _, leads := n.Leading(); leads {
-			n.shedTo(n.diskRoom())
+			n.shedTo(room)
 		}
 	}
+}
+
+// rooms holds the last samples of the free space, oldest first.
+type rooms []uint64
+
+func newRooms(span time.Duration) rooms {
+	return slices.Repeat(rooms{math.MaxInt64}, int(span/exchangeEvery)+1)
+}
+
+// add replaces the oldest sample, and returns the largest.
+func (r rooms) add(room uint64) uint64 {
+	r[copy(r, r[1:])] = room
+	return slices.Max(r)
 }
 
 func (n *Node) diskRoom() uint64 {

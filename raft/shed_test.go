@@ -10,7 +10,10 @@ import (
 func TestUndeliveredDeadLettersGiveWayOnAFillingDisk(t *testing.T) {
 	const reserve, letters, size = 8 << 20, 64, 64 << 10
 	m := newMachines(testSeed(t))
-	c := newCluster(t, func(cfg *Config) { m.use(cfg); cfg.DiskReserve, cfg.VirtualClock = reserve, true })
+	c := newCluster(t, func(cfg *Config) {
+		m.use(cfg)
+		cfg.DiskReserve, cfg.VirtualClock, cfg.test.shortageMin = reserve, true, exchangeEvery
+	})
 	c.start(founders...)
 	c.inSync(3)
 	lead, filling := c.roles()
@@ -46,4 +49,23 @@ func TestUndeliveredDeadLettersGiveWayOnAFillingDisk(t *testing.T) {
 	}
 	must(t, via, Proposal{Command: publishCommand("other", "x")})
 	c.agree()
+}
+
+func TestOnlyALastingShortageCounts(t *testing.T) {
+	const ample, samples = 1 << 40, int(shortageMin / exchangeEvery)
+	r := newRooms(shortageMin)
+	for range 2 {
+		for i := range samples {
+			if room := r.add(0); room < ample {
+				t.Fatalf("a room of %d after %d samples of a full disk", room, i+1)
+			}
+		}
+		r.add(ample)
+	}
+	for range samples {
+		r.add(100)
+	}
+	if room := r.add(0); room != 100 {
+		t.Errorf("a room of %d, where 100 bytes were free throughout", room)
+	}
 }

@@ -68,26 +68,21 @@ func TestSlowFollowerLeavesTheSet(t *testing.T) {
 		return count > before+4
 	})
 
-	// Publishes wait once the zone is too far behind, and go on when it has caught up.
+	// A hung disk holds publishes back only until its node reports the stall. Durability "all" waits for the zone's timeout.
 	m.logs["n3"].Freeze()
+	waiting := propose(t, lead, all)
 	large := Proposal{Command: publishCommand("t", strings.Repeat("x", 400<<10))}
-	var waiting <-chan Reply
-	for sent := 0; waiting == nil; sent++ {
-		if sent == 200 {
-			t.Fatal("no publish waits for the slow zone")
-		}
-		done := propose(t, lead, large)
-		c.eventually("a reply, or a wait", func() bool { return len(done) > 0 || probe(lead).AwaitsSlowZone() })
-		if len(done) == 0 {
-			waiting = propose(t, lead, large)
-			c.eventually("the next publish to wait", func() bool { return lead.replica.Service.AwaitingZones() > 0 })
-		}
+	for range 30 { // more than any backlog of a zone that has written so little
+		must(t, lead, large)
 	}
-	if len(waiting) > 0 {
-		t.Error("a publish has not waited")
+	c.eventually("the stall", func() bool { return lead.replica.SlowZone().State == insync.Stalled })
+	if must(t, lead, large); len(waiting) > 0 {
+		t.Error("durability all has not waited")
 	}
 	m.logs["n3"].Thaw()
-	<-waiting
+	if r := <-waiting; r.Zones != 3 {
+		t.Errorf("durability all after a stall: %d zones", r.Zones)
+	}
 
 	c.stop("n1")
 	must(t, lead, Proposal{Command: publishCommand("t", "x")})
@@ -102,6 +97,34 @@ func TestSlowFollowerLeavesTheSet(t *testing.T) {
 		t.Errorf("the log of the slow zone expects syncs of %s, so it is not ready for a relapse", took)
 	}
 	l.check(c, lead)
+}
+
+// The zone falls behind during a stall, so the test does not need to publish faster than it writes.
+//
+//tier:unraced
+func TestPublishesWaitForASlowZoneThatIsFarBehind(t *testing.T) {
+	c, m, l := slowed(t, "n3")
+	c.slowZoneIsOut("n3")
+	l.stop()
+	lead, large := c.node("n1"), Proposal{Command: publishCommand("t", strings.Repeat("x", 400<<10))}
+	m.logs["n3"].Freeze()
+	c.eventually("the stall", func() bool { return lead.replica.SlowZone().State == insync.Stalled })
+	for range 40 {
+		must(t, lead, large)
+	}
+	m.logs["n3"].SetSyncLatency(func() time.Duration { return 1500 * time.Millisecond })
+	defer m.logs["n3"].SetSyncLatency(nil)
+	m.logs["n3"].Thaw()
+	for sent, waited := 0, false; !waited; sent++ {
+		if sent == 100 {
+			t.Fatal("no publish waits for the slow zone")
+		}
+		done := propose(t, lead, large)
+		c.eventually("a reply", func() bool {
+			waited = waited || probe(lead).AwaitsSlowZone() && lead.replica.Service.AwaitingZones() > 0
+			return len(done) > 0
+		})
+	}
 }
 
 // The disk of n3 is slow only while the check before a backup reads from it.

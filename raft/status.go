@@ -47,7 +47,7 @@ func (n *Node) Status() Status {
 		if id == slow.Node && !node.Unreachable {
 			node.SlowDisk, node.StillSlow = describeSlowDisk(slow, node.InSync), !slow.Passing
 		}
-		if !node.InSync && !node.Unreachable && c.SnapshotShort == 0 && !(id == slow.Node && slow.Close) {
+		if !node.InSync && !node.Unreachable && c.SnapshotShort == 0 && !(id == slow.Node && slow.Awaits(slow.Node)) {
 			node.CatchUp = catchUp
 		}
 		node.Repair, node.RepairAttempts = c.Rebuild.String(), c.Rebuild.Attempts

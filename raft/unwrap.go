@@ -12,8 +12,8 @@ import (
 )
 
 // unwrap replaces a reference to a large result with the result itself. A large result is stored in parts, as an upload, which this node
-// reads from its own store once it has applied the log entry.
-func (n *Node) unwrap(reply *Reply, reserve func(context.Context, int64) bool) error {
+// reads from its own store once it has applied the log entry. recorded leaves the upload to the record of a connector's connection.
+func (n *Node) unwrap(reply *Reply, reserve func(context.Context, int64) bool, recorded bool) error {
 	pause.Point("payloads: unwrap")
 	ctx, cancel := context.WithTimeout(context.Background(), limits.UploadIdleMax)
 	defer cancel()
@@ -35,7 +35,7 @@ func (n *Node) unwrap(reply *Reply, reserve func(context.Context, int64) bool) e
 		return errs.Of(errs.OutcomeUnknown).With(err)
 	}
 	proposal.MarkLoaded(&result)
-	if reply.Result = result; upload != 0 {
+	if reply.Result = result; upload != 0 && !recorded {
 		n.tasks.Go(func() { // delete the upload that held the result; if that fails, it expires by itself
 			_, _ = n.Propose(context.Background(), Proposal{Command: (&proto.UploadAbort{Upload: upload}).AppendTo(nil), Timeout: 5 * time.Second})
 		})

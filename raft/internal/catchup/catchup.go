@@ -5,7 +5,7 @@
 //
 //	the member                            the log is kept up to
 //	is present and making progress        half of the space above the disk's reserve, and Limits.Entries
-//	is absent, or stuck                   the same, and AbsentBytesMax
+//	is absent, or stuck                   the same, and a few times what a snapshot would copy
 //	has fallen behind the log's start     nothing: it needs a snapshot, and then counts from that
 package catchup
 
@@ -20,11 +20,13 @@ import (
 )
 
 const (
-	// AbsentBytesMax bounds the log for a member that may never return. A node reads its whole log when it starts.
-	AbsentBytesMax = 4 << 30
+	// For a member that may never return, the log is kept up to absentFactor times the live data, within these bounds. Beyond that
+	// a snapshot is quicker than a replay, and a node reads its whole log when it starts.
+	absentBytesMin, absentBytesMax = 128 << 20, 4 << 30
+	absentFactor                   = 3
 	// A member is absent without a status message for absentAfter, and stuck without progress for stuckAfter.
-	absentAfter = time.Minute
-	stuckAfter  = 10 * time.Minute
+	absentAfter = 5 * time.Second
+	stuckAfter  = time.Minute
 )
 
 // Install is the snapshot that a node is installing, and is zero if there is none. It is part of the node's status message.
@@ -54,7 +56,8 @@ type record struct {
 	Member
 	// position is the highest entry that the member has reported or is installing. from is where its present replay began.
 	position, from uint64
-	advancedAt     time.Time
+	// Both times begin when this node first observes the member.
+	heardAt, advancedAt time.Time
 }
 
 // Observe records the status of all other members. first is the first index of this node's log, which stands for the
@@ -71,7 +74,7 @@ func (t *Tracker) Observe(now time.Time, first uint64, members []Member) {
 	for _, m := range members {
 		r := t.members[m.ID]
 		if r == nil {
-			r = &record{position: first}
+			r = &record{position: first, heardAt: now, advancedAt: now}
 			t.members[m.ID] = r
 		}
 		if m.At.IsZero() {
@@ -85,7 +88,7 @@ func (t *Tracker) Observe(now time.Time, first uint64, members []Member) {
 		if m.InSync || r.At.IsZero() || m.Install.Index != 0 {
 			r.from = r.position
 		}
-		r.Member = m
+		r.Member, r.heardAt = m, m.At
 	}
 }
 
@@ -107,6 +110,8 @@ type Limits struct {
 	Bytes func(after uint64) int64
 	// Room is the disk's free space above its reserve.
 	Room int64
+	// Live is the size of the live data, which is the most that a snapshot copies.
+	Live int64
 }
 
 // Allow reports whether the log can be kept from index on. It then takes at most half of the space that would be free
@@ -122,8 +127,8 @@ func (t *Tracker) Oldest(now time.Time, l Limits) (index uint64, ok bool) {
 	defer t.mu.Unlock()
 	for _, r := range t.members {
 		need := max(r.position, 1)
-		active := now.Sub(r.At) < absentAfter && now.Sub(r.advancedAt) < stuckAfter
-		keep := need >= l.First && l.Allow(need) && (active || l.Bytes(need) <= AbsentBytesMax)
+		active := now.Sub(r.heardAt) < absentAfter && now.Sub(r.advancedAt) < stuckAfter
+		keep := need >= l.First && l.Allow(need) && (active || l.Bytes(need) <= min(max(absentFactor*l.Live, absentBytesMin), absentBytesMax))
 		if keep && (!ok || need < index) {
 			index, ok = need, true
 		}

@@ -30,10 +30,16 @@ func TestOldest(t *testing.T) {
 	check("a member in sync", 900)
 	l.First, n3.Applied = 900, 897
 	check("a member that has restarted", 900)
-	now, l.Last = now.Add(time.Hour), 900+AbsentBytesMax/mib
-	check("an absent member at the limit", 900)
-	l.Last++
-	check("beyond it", l.Last)
+	l.Last = 900 + 129
+	check("a member that has just reported", 900)
+	now = now.Add(absentAfter)
+	for _, c := range []struct{ live, kept int64 }{{1, 128}, {100, 300}, {10_000, 4096}} {
+		l.Live, l.Last = c.live*mib, 900+uint64(c.kept)
+		check("an absent member at the limit", 900)
+		l.Last++
+		check("beyond it", l.Last)
+	}
+	l.Live = mib
 
 	n3.At, n3.Applied, n3.InSync, l.Last = now, 901, false, 20_000
 	check("a member that makes progress", 901)

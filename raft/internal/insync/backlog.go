@@ -3,8 +3,9 @@ package insync
 import "time"
 
 const (
-	// lagMax is how far a slow zone may be behind before publishes wait for it.
-	lagMax = 10 * time.Second
+	// lagMax is how far a slow zone may be behind before publishes wait for it. With backlogMin and an election, the pause after
+	// a second failure stays below 10 s.
+	lagMax = 4 * time.Second
 	// backlogMin lets a zone that has just left the in-sync set show what it can write.
 	backlogMin = 8 << 20
 )
@@ -13,7 +14,7 @@ const (
 // pause if another node fails, because commits then need this one.
 //
 // The age of its oldest missing entry would be the wrong measure. A disk with a tenth of the load's bandwidth has
-// 100 s of work when that age reaches 10 s, and publishes would stop for all of it.
+// 40 s of work when that age reaches 4 s, and publishes would stop for all of it.
 type backlog struct {
 	// history has the zone's positions in the log, from the last one that is older than lagMax.
 	history []position
@@ -39,6 +40,12 @@ func (b *backlog) note(now time.Time, bytes int64) {
 }
 
 func (b *backlog) latest() int64 { return b.history[len(b.history)-1].bytes }
+
+// begun reports whether there is a note.
+func (b *backlog) begun() bool { return len(b.history) > 0 }
+
+// forgive makes the next backlog the limit, from which it falls again.
+func (b *backlog) forgive() { b.allowed = 0 }
 
 // advances reports whether the zone has written anything since the first note.
 func (b *backlog) advances() bool { return len(b.history) > 1 }

@@ -89,7 +89,7 @@ type Policy struct {
 	// set.
 	Leaving bool
 	voters  map[proto.NodeID]*voterRecord
-	// Lacking is set if the last call of Step found a voter that is unavailable and outside the in-sync set, so that no entry will reach
+	// Lacking is set if the last call of Step found a voter outside the in-sync set that is not worth waiting for, so that no entry will reach
 	// every voter's disk soon.
 	Lacking bool
 	// Excess is the number of bytes at the end of the log whose publishes must wait for the slow zone, and Probe is set
@@ -218,8 +218,8 @@ func (p *Policy) Step(now time.Time, self proto.NodeID, head uint64, voters []Vo
 	p.Lacking, p.Excess, p.Probe = false, 0, p.slow.probe(now, head)
 	var leaves, returns proto.NodeID
 	for _, v := range voters {
-		r, in, slow := p.voters[v.ID], p.inSet(v.ID), v.ID == p.slow.zone.Node
-		if slow {
+		r, in := p.voters[v.ID], p.inSet(v.ID)
+		if v.ID == p.slow.zone.Node {
 			p.Excess = p.followSlowZone(now, v, r)
 		}
 		switch {
@@ -230,9 +230,9 @@ func (p *Policy) Step(now time.Time, self proto.NodeID, head uint64, voters []Vo
 				leaves = v.ID
 			}
 		case r.away:
-			p.Lacking = true
+			p.Lacking = p.Lacking || !p.slow.zone.Awaits(v.ID)
 		case p.slow.barred(now, v.ID) && p.canSpare(v.ID, all):
-		case slow && p.slow.zone.Close && !p.canSpare(v.ID, all): // every commit waits for it anyway
+		case p.slow.zone.Awaits(v.ID) && !p.canSpare(v.ID, all): // every commit waits for it anyway
 			returns = v.ID
 		case !r.closeSince.IsZero() && now.Sub(r.closeSince) >= p.returnAfter(v.ID):
 			returns = v.ID
@@ -269,7 +269,7 @@ func (p *Policy) track(now time.Time, ran time.Duration, head uint64, v Voter) {
 		r.since = now
 	}
 	if r.targetAt.IsZero() {
-		r.target, r.targetAt, r.lastLag = head, now, lagMax // its lag is unknown until it reaches a target
+		r.target, r.targetAt, r.lastLag = head, now, slowAfter // its lag is unknown until it reaches a target
 	} else if v.Match >= r.target {
 		r.target, r.targetAt, r.lastLag = head, now, now.Sub(r.targetAt)
 	}
@@ -287,11 +287,15 @@ func (p *Policy) track(now time.Time, ran time.Duration, head uint64, v Voter) {
 	case r.closeSince.IsZero():
 		r.closeSince = now
 	}
-	timeout := p.Timeout
-	if v.ID == p.slow.zone.Node {
-		timeout += slowTimeoutSyncs * p.slow.zone.Median
+	r.away = v.Refused || v.Stalled || r.overdue(now, p.timeoutOf(v.ID))
+}
+
+// timeoutOf returns how long a voter may be behind without progress.
+func (p *Policy) timeoutOf(id proto.NodeID) time.Duration {
+	if id == p.slow.zone.Node {
+		return p.Timeout + slowTimeoutSyncs*p.slow.zone.Median
 	}
-	r.away = v.Refused || v.Stalled || r.overdue(now, timeout)
+	return p.Timeout
 }
 
 func (p *Policy) inSet(id proto.NodeID) bool { return slices.Contains(p.set.Nodes, id) }

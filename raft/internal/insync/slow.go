@@ -11,16 +11,9 @@ import (
 // A zone whose disk is slow keeps making progress, so the timeout never removes it. The leader therefore compares the
 // sync times that the voters report. Load slows all disks alike, so only a difference counts.
 //
-//	             median sync time is SlowMargin above          for 5 s and
-//	┌─────────┐  all others', and five times theirs ┌─────────┐ five syncs ┌──────┐
-//	│ healthy ├────────────────────────────────────►│ suspect ├───────────►│ slow │
-//	└────▲────┘◄────────────────────────────────────┴─────────┘            └───┬──┘
-//	     │                  any other report                                   │
-//	     └─────────────────────────────────────────────────────────────────────┘
-//	                          30 s without that evidence
-//
-// A slow zone is out of the in-sync set while all other voters are in it, and a slow leader first hands over. The zone
-// stays close to the head of the log (see backlog), so it rejoins at once when another zone leaves.
+// A voter is a suspect while its median sync time is SlowMargin above all others', and five times theirs. After 5 s and
+// five syncs of that it is the slow zone, until PassFor has gone by without such evidence. The slow zone is out of the
+// in-sync set while all other voters are in it, and a slow leader first hands over. Its State says who waits for it.
 
 const (
 	// SlowMarginDefault is how much longer than the others' a disk's syncs must take for it to be slow.
@@ -72,15 +65,12 @@ type SlowZone struct {
 	Median time.Duration `json:"median"`
 	Others time.Duration `json:"others"`
 	// Passing is set if those figures no longer show a slow disk.
-	Passing bool `json:"passing,omitempty"`
-	// Close is set while publishes keep the voter within lagMax of the head of the log.
-	Close bool `json:"close,omitempty"`
-	// Away is set while the voter would be out of the in-sync set even with a fast disk.
-	Away bool `json:"away,omitempty"`
+	Passing bool  `json:"passing,omitempty"`
+	State   State `json:"state,omitempty"`
 }
 
 // Awaits reports whether a publish that requires all zones can wait for the voter id, although it is not in sync.
-func (z SlowZone) Awaits(id proto.NodeID) bool { return z.Node == id && z.Close && !z.Away }
+func (z SlowZone) Awaits(id proto.NodeID) bool { return z.Node == id && z.State.rule().all }
 
 // slowRule is a Policy's state for slow disks.
 type slowRule struct {
@@ -165,18 +155,18 @@ func (p *Policy) judgeDisks(now time.Time, self proto.NodeID, all []Voter) {
 	}
 	if now.Sub(s.suspectAt) >= slowAfter && suspect.Disk.Count >= s.suspectCount+slowAfterSyncs {
 		if suspect.ID != s.zone.Node {
-			s.zone, s.foundAt, s.backlog = SlowZone{Node: suspect.ID, Close: true}, now, backlog{}
+			s.zone, s.foundAt, s.backlog = SlowZone{Node: suspect.ID, State: Close}, now, backlog{}
 		}
 		s.provenAt = now
 	}
 	i := slices.IndexFunc(all, func(v Voter) bool { return v.ID == s.zone.Node })
 	// A zone that has passed stays close until it has rejoined, so that durability "all" is never refused.
-	if i < 0 || !s.barred(now, s.zone.Node) && (p.inSet(s.zone.Node) || !s.zone.Close) {
+	if i < 0 || !s.barred(now, s.zone.Node) && (p.inSet(s.zone.Node) || !s.zone.State.rule().all) {
 		s.zone = SlowZone{}
 		return
 	}
 	if s.zone.Node == self {
-		s.zone.Close, s.zone.Away = true, false
+		s.zone.State = Close
 	}
 	if others, _ := slowestBut(all, s.zone.Node); others > 0 && all[i].Disk.Median > 0 {
 		s.zone.Median, s.zone.Others, s.zone.Passing = all[i].Disk.Median, others, s.suspect != s.zone.Node
@@ -210,23 +200,4 @@ func slowestBut(all []Voter, id proto.NodeID) (slowest time.Duration, complete b
 		}
 	}
 	return slowest, complete
-}
-
-// followSlowZone updates how close the slow zone v is, and returns Policy.Excess.
-func (p *Policy) followSlowZone(now time.Time, v Voter, r *voterRecord) (excess int64) {
-	s := &p.slow
-	s.zone.Away = r.away
-	switch {
-	case v.Refused || !v.Connected || r.silence >= p.Timeout || now.Sub(r.since) >= lagMax:
-		s.zone.Close, s.backlog = false, backlog{} // publishes do not wait for a dead zone
-	case p.inSet(v.ID):
-		s.zone.Close, s.backlog = true, backlog{}
-	case v.Match > 0:
-		s.backlog.note(now, v.Position)
-		s.zone.Close = s.zone.Close || v.BehindBytes <= s.backlog.target()
-		if s.zone.Close || s.backlog.advances() {
-			return s.backlog.excess(v.BehindBytes)
-		}
-	}
-	return 0
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft/internal/recent"
 )
@@ -105,7 +106,7 @@ func (w *diskWorld) step() {
 		}
 		if id != w.leader {
 			voters = append(voters, Voter{ID: id, Match: n.match, BehindBytes: int64(w.head - n.match), Position: int64(n.match),
-				Heard: n.heard, Connected: !n.down, Refused: n.down, Disk: n.report})
+				Heard: n.heard, Connected: !n.down, Refused: n.down, Disk: n.report, Stalled: n.writing != 0 && w.now.Sub(n.began) > limits.StallMax})
 		}
 	}
 	slices.Sort(matches)
@@ -313,7 +314,7 @@ func TestSlowZoneStaysClose(t *testing.T) {
 	for _, leader := range []proto.NodeID{"b", "a"} {
 		w.longestPause = 0
 		for range 60 {
-			if w.run(time.Second); w.head-c.match > uint64(backlogMin+12*c.bandwidth) {
+			if w.run(time.Second); w.head-c.match > uint64(backlogMin+6*c.bandwidth) {
 				t.Fatalf("%d MiB behind", (w.head-c.match)/mib)
 			}
 		}
@@ -339,6 +340,76 @@ func TestSlowZoneStaysClose(t *testing.T) {
 	}
 }
 
+// hang makes a node's next sync take that long.
+func (w *diskWorld) hang(n *node, d time.Duration) {
+	for began := n.began; n.began.Equal(began) || n.writing == 0; {
+		w.step()
+	}
+	n.ends = n.began.Add(d)
+}
+
+func TestPublishesDoNotWaitForAHungSlowZone(t *testing.T) {
+	w := newDiskWorld(t)
+	c := w.nodes["c"]
+	w.perStep, c.bandwidth = 2*mib, 8*mib
+	w.until(0, 10*time.Second, "a", "b")
+	w.run(time.Minute)
+	w.hang(c, time.Hour)
+	w.longestPause = 0
+	rate := w.run(time.Minute)
+	if rate < 70*mib || w.longestPause > limits.StallMax+2*step || w.p.SlowZone().State != Away || !w.p.Lacking {
+		t.Errorf("%.1f MiB a second, with a pause of %v; %+v", rate/mib, w.longestPause, w.p.SlowZone())
+	}
+}
+
+func TestDurabilityAllWaitsForALongSyncOfTheSlowZone(t *testing.T) {
+	w := newDiskWorld(t)
+	c := w.nodes["c"]
+	c.sync = 400 * ms
+	w.until(0, 10*time.Second, "a", "b")
+	for range 5 {
+		w.run(5 * time.Second)
+		w.hang(c, 3*time.Second)
+		var states []State
+		for range 4 * time.Second / step {
+			if w.step(); !w.p.SlowZone().Awaits("c") || w.p.Lacking {
+				t.Fatalf("%v into a sync: %+v", w.now.Sub(c.began), w.p.SlowZone())
+			}
+			states = append(states, w.p.SlowZone().State)
+		}
+		if states = slices.Compact(states); !slices.Equal(states, []State{Close, Stalled, Close}) {
+			t.Fatalf("the states were %v", states)
+		}
+	}
+}
+
+// Publishes go on during each stall, so such a zone must not count as close.
+func TestZoneThatKeepsStallingFallsBehind(t *testing.T) {
+	w := newDiskWorld(t)
+	c := w.nodes["c"]
+	w.perStep, c.bandwidth = 2*mib, 8*mib
+	w.until(0, 10*time.Second, "a", "b")
+	for range 5 {
+		w.hang(c, 2500*ms)
+	}
+	if w.run(3 * time.Second); w.p.SlowZone().State != Behind {
+		t.Errorf("%d MiB behind: %+v", (w.head-c.match)/mib, w.p.SlowZone())
+	}
+}
+
+func TestSecondFailureBesideAZoneWithoutBandwidth(t *testing.T) {
+	for _, bandwidth := range []int64{4 * mib, 12 * mib, 30 * mib} {
+		w := newDiskWorld(t)
+		w.perStep, w.nodes["c"].bandwidth = 2*mib, bandwidth
+		w.until(0, 10*time.Second, "a", "b")
+		w.run(time.Minute)
+		w.longestPause, w.nodes["b"].down = 0, true
+		if w.run(time.Minute); w.longestPause > 8*time.Second {
+			t.Errorf("at %d MiB a second, a pause of %v", bandwidth/mib, w.longestPause)
+		}
+	}
+}
+
 // A zone that turns slow again is not allowed the backlog of its fast moments.
 func TestBacklogFollowsARelapse(t *testing.T) {
 	w := newDiskWorld(t)
@@ -349,20 +420,20 @@ func TestBacklogFollowsARelapse(t *testing.T) {
 	w.run(20 * time.Second)
 	c.bandwidth = 4 * mib
 	for range 30 {
-		if w.run(time.Second); w.head-c.match > 250*mib {
-			t.Fatalf("%d MiB behind, after 400 MiB in its last fast 10 s", (w.head-c.match)/mib)
+		if w.run(time.Second); w.head-c.match > 100*mib {
+			t.Fatalf("%d MiB behind, after 160 MiB in its last fast 4 s", (w.head-c.match)/mib)
 		}
 	}
 }
 
-// A zone may lack 10 s of its writes even before it has been slow for that long.
+// A zone may lack lagMax of its writes even before it has been slow for that long.
 func TestNewSlowZoneIsJudgedByItsFirstWrites(t *testing.T) {
 	w := newDiskWorld(t)
 	healthy := w.run(time.Second)
-	w.perStep, w.nodes["c"].sync = 3*w.perStep, 900*ms
+	w.perStep, w.nodes["c"].sync = 12*w.perStep, 300*ms
 	w.until(0, 10*time.Second, "a", "b")
-	if rate := w.run(4 * time.Second); rate < 0.8*3*healthy {
-		t.Errorf("%.1f MiB a second, of %.1f", rate/mib, 3*healthy/mib)
+	if rate := w.run(lagMax / 2); rate < 0.7*12*healthy {
+		t.Errorf("%.1f MiB a second, of %.1f", rate/mib, 12*healthy/mib)
 	}
 }
 

@@ -46,7 +46,7 @@ func (c *Call) restoreLocked(reply *Reply) bool {
 		reply.Result = *c.kept.result
 		return true
 	}
-	if c.deadline.IsZero() || !c.first.Is(trait.Multi) {
+	if c.deadline.IsZero() || !c.first.Is(trait.Multi) || c.first.Tag != nil {
 		return true
 	}
 	cmd, _ := proto.DecodeCommand(c.first.Bytes) // NewCall has validated it

@@ -611,7 +611,7 @@ func (c *batcher) build(ops, woken []*command.Op) *Batch {
 		// From here on the command counts as proposed, unless its sender has already withdrawn it.
 		if o.Phase.Load() == command.Proposed || o.Phase.CompareAndSwap(command.Queued, command.Proposed) {
 			kept = append(kept, o)
-			size += len(o.Bytes) + proto.EntryOverhead
+			size += len(o.Bytes) + o.Tag.Size() + proto.EntryOverhead
 			part = part || o.Is(trait.UploadPart)
 			return true
 		}
@@ -684,6 +684,7 @@ func (c *batcher) build(ops, woken []*command.Op) *Batch {
 	var eb proto.EntryBuilder
 	eb.Reset(c.env.level(), c.env.stamp(), size)
 	for _, o := range kept {
+		eb.Tag(o.Tag)
 		eb.Add(o.Session, o.Number, *lowest(o), c.guarded(o))
 	}
 	b := &Batch{entry: eb.Bytes(), ops: kept, part: part, since: time.Now()}

@@ -27,7 +27,7 @@ const (
 
 // The body of KindCommand:
 //
-//	version u8 | flags u8 | session u64 | number, lowest uvarint | waited, wait ms uvarint | if ordered: after, floor uvarint | command
+//	version u8 | flags u8 | session u64 | number, lowest uvarint | waited, wait ms uvarint | if ordered: after, floor uvarint | if tagged: tag | command
 //
 // and of its answer:
 //
@@ -46,6 +46,7 @@ const (
 	// commandInSync is a flag of a forwarded command. It says that the durability Default stands for InSyncZones. A leader of an older
 	// release ignores the flag and uses its own default durability.
 	commandInSync = 32
+	commandTagged = 64
 
 	againProposed = 1
 )
@@ -67,6 +68,9 @@ func appendCommand(b []byte, o *command.Op, now time.Time) []byte {
 	if o.Ordered {
 		flags |= commandOrdered
 	}
+	if o.Tag != nil {
+		flags |= commandTagged
+	}
 	b = append(b, forwardVersion, flags)
 	b = binary.LittleEndian.AppendUint64(b, uint64(o.Session))
 	b = binary.AppendUvarint(b, o.Number)
@@ -76,6 +80,9 @@ func appendCommand(b []byte, o *command.Op, now time.Time) []byte {
 	if o.Ordered {
 		b = binary.AppendUvarint(b, o.After)
 		b = binary.AppendUvarint(b, o.Floor)
+	}
+	if o.Tag != nil {
+		b = o.Tag.AppendTo(b)
 	}
 	return b // the caller sends the command as a separate buffer, to avoid a copy
 }
@@ -88,7 +95,7 @@ const waitMaxMs = uint64(time.Hour / time.Millisecond)
 const waitedMaxMs = 1 << 42
 
 func decodeForwarded(b []byte, now time.Time) (*command.Op, error) {
-	r := codec.Reader{Rest: b}
+	r := proto.NewReader(b)
 	if r.Byte() != forwardVersion {
 		return nil, codec.ErrMalformed
 	}
@@ -102,6 +109,9 @@ func decodeForwarded(b []byte, now time.Time) (*command.Op, error) {
 	waited, wait := r.Uvarint(), r.Uvarint()
 	if o.Ordered = flags&commandOrdered != 0; o.Ordered {
 		o.After, o.Floor = r.Uvarint(), r.Uvarint()
+	}
+	if flags&commandTagged != 0 {
+		o.Tag = new(r.Tag())
 	}
 	if r.Failed || o.Ordered && (o.After >= o.Number || o.Floor > o.Number) || waited > waitedMaxMs || wait > waitMaxMs || flags&commandRequireMask > byte(AllZones) {
 		return nil, codec.ErrMalformed

@@ -198,7 +198,7 @@ func (l *Leader) accept(o *command.Op) {
 // route passes a command to the script queue, a wait queue or the batcher.
 func (l *Leader) route(o *command.Op) {
 	pause.Point("leader: route")
-	if o.Is(trait.Script) {
+	if o.Is(trait.Script) && !o.Tag.Recalls() {
 		l.scripts.Enqueue(o)
 		return
 	}

@@ -57,7 +57,7 @@ type entrySize struct{ publishBytes, otherBytes, messages int }
 
 // add counts a command, and reports whether the entry can take it.
 func (s *entrySize) add(o *command.Op, p pace) bool {
-	empty, n := s.publishBytes+s.otherBytes == 0, len(o.Bytes)+proto.EntryOverhead
+	empty, n := s.publishBytes+s.otherBytes == 0, len(o.Bytes)+o.Tag.Size()+proto.EntryOverhead
 	if o.Is(trait.Appends) {
 		s.publishBytes, s.messages = s.publishBytes+n, s.messages+o.Messages
 	} else {

@@ -52,17 +52,19 @@ type Proposal struct {
 	Reserve func(ctx context.Context, bytes int64) bool
 	// Origin, if set, learns the command's sequence number.
 	Origin *origin.Client
+	// Tag, if set, marks the command of a connector. It needs feature level 10, and must not change afterwards.
+	Tag *proto.Tag
 }
 
 // NewCall validates a proposal and wraps it in a Call. publishes is the default durability of a publish.
 func NewCall(p Proposal, publishes Require) (*Call, error) {
-	if len(p.Command) > command.BytesMax {
+	if len(p.Command)+p.Tag.Size() > command.BytesMax {
 		return nil, errs.New(errs.MessageTooLarge, "the command is %d bytes long, and the limit is %d: split it", len(p.Command), command.BytesMax)
 	}
 	if len(p.Command) > command.PopBytesMax && command.IsPop(p.Command) {
 		return nil, errs.New(errs.MessageTooLarge, "the keys of a blocking command may have %d KiB in total", command.PopBytesMax>>10)
 	}
-	c := &Call{origin: p.Origin, first: command.Op{Request: command.Request{Bytes: p.Command}}}
+	c := &Call{origin: p.Origin, first: command.Op{Request: command.Request{Bytes: p.Command, Tag: p.Tag}}}
 	o := &c.first
 	if err := o.Inspect(); err != nil {
 		return nil, errs.Of(errs.BadRequest).With(err)
@@ -92,6 +94,17 @@ func NewCall(p Proposal, publishes Require) (*Call, error) {
 
 // Kind returns the kind of the command.
 func (c *Call) Kind() proto.Kind { return c.first.Kind }
+
+// Tagged reports whether the command is a connector's.
+func (c *Call) Tagged() bool { return c.first.Tag != nil }
+
+// Failure returns the error for the caller. A command whose result cannot be recalled has had its effect all the same.
+func (c *Call) Failure(err *errs.Error) *errs.Error {
+	if c.first.Tag.Recalls() {
+		return errs.Of(errs.OutcomeUnknown)
+	}
+	return err
+}
 
 // Outcome returns the reply or the error of a call that has ended. The reply can be that of any attempt, so only
 // Reply.Bare tells whether it still needs Leader.Load.

@@ -461,7 +461,7 @@ func (s *Session) sendLocked(c *Call) *command.Op {
 	c.current = o
 	c.origin.Sent(origin.Command{Session: uint64(s.id), Number: c.number})
 	o.Session, o.Number, o.Lowest, o.Attempt = s.id, c.number, s.lowest, c.attempt
-	o.Repeat = c.proposed
+	o.Repeat = c.proposed || o.Tag.Recalls() // only the log has the result
 	if o.Ordered = c.ordered; o.Ordered {
 		o.Floor = s.orderedFirst.number
 		if c.before != nil {

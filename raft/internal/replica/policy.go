@@ -115,7 +115,7 @@ func (r *Replica) InheritSlowZone(term uint64, z insync.SlowZone) {
 // Storing returns the nodes whose disks must have room for a publish: the in-sync set, and a slow zone that stays close.
 func (r *Replica) Storing() []proto.NodeID {
 	nodes := r.InSync().Nodes
-	if slow := r.SlowZone(); slow.Close && !slices.Contains(nodes, slow.Node) {
+	if slow := r.SlowZone(); slow.Awaits(slow.Node) && !slices.Contains(nodes, slow.Node) {
 		return append(slices.Clip(nodes), slow.Node)
 	}
 	return nodes

@@ -160,6 +160,8 @@ type Replica struct {
 	// members follows the other members' positions. keepsMore is set while the log is longer than usual for one of them.
 	members   catchup.Tracker
 	keepsMore atomic.Bool
+	// liveBytes is the size of the engine's live data at the last truncation of the log.
+	liveBytes atomic.Int64
 	// waitingReads counts the blocking stream reads that are waiting on this node.
 	waitingReads atomic.Int64
 	warnRetain   rate.Sometimes

@@ -23,6 +23,7 @@ const (
 // term to send the next entry, and would otherwise resend the same snapshot for ever.
 func (r *Replica) truncateLog(index uint64) error {
 	pause.Point("checkpoint: truncate log")
+	r.liveBytes.Store(int64(r.Engine.DiskUsage(0).Live))
 	first := r.Log.Shard.First()
 	cut := min(index-1, r.keptBelow(), r.Raft.AppliedIndex())
 	if first == 0 || cut < first {
@@ -44,7 +45,8 @@ func (r *Replica) keptBelow() uint64 {
 	}
 	end, last := r.cfg.WAL.Written(), r.Log.Last()
 	limits := catchup.Limits{First: r.Log.Shard.First(), Last: last, Entries: r.cfg.LogEntriesMax,
-		Bytes: func(after uint64) int64 { return r.meter.between(after, last, end) }, Room: space.Free - space.Reserve}
+		Bytes: func(after uint64) int64 { return r.meter.between(after, last, end) }, Room: space.Free - space.Reserve,
+		Live: r.liveBytes.Load()}
 	below := r.meter.indexBehind(keep, end)
 	// The receiver reports its snapshot only once that has begun, and never if it runs an earlier release.
 	if floor, ok := r.snaps.floor(); ok && floor <= below {

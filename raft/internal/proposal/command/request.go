@@ -19,6 +19,8 @@ const PopBytesMax = 64 << 10
 // Request holds the fields of a command that are the same in every attempt.
 type Request struct {
 	Bytes []byte
+	// Tag is nil unless the command is a connector's.
+	Tag *proto.Tag
 	// Kind is the command's kind. If sealed is set, it is that of the command inside a seal.Command.
 	Kind   proto.Kind
 	sealed bool

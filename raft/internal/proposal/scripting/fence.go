@@ -154,7 +154,7 @@ func (f *Fence) TakeEffects(ops []*command.Op) (_ []*command.Op, size int) {
 		return ops, 0
 	}
 	for _, o := range f.effects {
-		size += len(o.Bytes) + proto.EntryOverhead
+		size += len(o.Bytes) + o.Tag.Size() + proto.EntryOverhead
 	}
 	ops, f.effects, f.awaited = append(ops, f.effects...), nil, f.gathered+1
 	return ops, size

@@ -143,7 +143,7 @@ func (t *transaction) runCalls(calls []*scriptCall) (rest []*scriptCall, err err
 		// If commands that add data are being rejected, as on a full disk, run this script in a transaction of its own. It may turn out to
 		// add data, and only a whole transaction can be discarded.
 		doubtful := env.Refuse(o.Kind, nil, true, o.Require) != nil
-		probe := t.Probe(o.Session, o.Number)
+		probe := t.Probe(o.Session, o.Number, o.Tag)
 		if i > 0 && (t.Ended() || t.Full() || time.Since(began) >= limits.ScriptBatchTime) || len(t.calls) > 0 && (doubtful || probe != nil) {
 			return calls[i:], nil
 		}
@@ -182,7 +182,7 @@ func (t *transaction) runCalls(calls []*scriptCall) (rest []*scriptCall, err err
 			t.Skip()
 		default:
 			c.stores, t.calls = t.Stores(), append(t.calls, c)
-			t.Add(o.Session, o.Number, &res)
+			t.Add(o.Session, o.Number, o.Tag, &res)
 		}
 	}
 	return nil, nil
