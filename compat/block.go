@@ -138,7 +138,7 @@ func (b *wait) next() ending {
 	case <-b.c.replies.Missed():
 		return stopped
 	case <-b.c.s.draining:
-		if b.time == nil {
+		if b.time == nil || b.c.link != nil { // a connector goes on waiting at another node
 			return stopped
 		}
 		return timedOut
@@ -211,6 +211,9 @@ type outcome struct {
 func (c *conn) await(op *operation.Op, slice time.Duration, ask func(ctx, waiting context.Context, slice time.Duration) outcome,
 	tell func(o *outcome) bool) {
 	block := op.Block
+	if block > 0 {
+		block = c.link.Left(block)
+	}
 	started := time.Now()
 	left := func() time.Duration { return max(block-time.Since(started), 0) }
 	var b *wait
@@ -304,6 +307,7 @@ func (c *conn) awaitOutcome(b *wait, received <-chan struct{}, ended ending) {
 func (c *conn) readBlocking(op *operation.Op) {
 	defer c.replies.Emit()
 	q := *op.Query
+	c.restorePositions(q.Stream.Streams)
 	a, err := c.read(&q)
 	if err != nil || a.Stream.HasEntries() {
 		c.formatAnswer(&a, err, op)
@@ -316,6 +320,7 @@ func (c *conn) readBlocking(op *operation.Op) {
 			p.ID, p.New, p.Tail = a.Stream.Reads[i].From, false, false
 		}
 	}
+	c.notePositions(q.Stream.Streams)
 	g := c.grant
 	c.await(op, waitSlice, func(_, waiting context.Context, slice time.Duration) (o outcome) {
 		if ok, err := g.confirm(waiting, c.s, waiting.Done()); !ok {
@@ -354,36 +359,38 @@ func (c *conn) readGroup(op *operation.Op) {
 		cmd = plain.AppendTo(nil)
 		slice = min(max(time.Duration(op.Group.ClaimIdle)*time.Millisecond, claimEveryMin), claimEveryMax)
 	}
-	begun, g := time.Now(), c.grant
-	gave := func(r *raft.Reply) bool {
-		return r.Code != errs.OK || r.Stream != nil && (streamcmd.HasEntries(r.Stream.Reads) || r.Stream.Rest != nil)
-	}
+	begun, g, tag := time.Now(), c.grant, c.link.TagWait()
 	c.await(op, slice, func(ctx, waiting context.Context, slice time.Duration) (o outcome) {
 		if ok, err := g.confirm(ctx, c.s, waiting.Done()); !ok {
 			return outcome{err: err}
 		}
 		if claim != nil {
-			if o.reply, o.err = c.s.backend.Propose(ctx, raft.Proposal{Command: claim}); o.err != nil || gave(&o.reply) && o.reply.Code != errs.UnsettledLimit {
+			if o.reply, o.err = c.s.backend.Propose(ctx, raft.Proposal{Command: claim, Tag: tag}); o.err != nil || delivered(&o.reply) && o.reply.Code != errs.UnsettledLimit {
 				return o
 			}
 		}
-		o.reply, o.err = c.s.backend.Propose(ctx, raft.Proposal{Command: cmd, Wait: slice, Stop: waiting.Done()})
+		o.reply, o.err = c.s.backend.Propose(ctx, raft.Proposal{Command: cmd, Wait: slice, Stop: waiting.Done(), Tag: tag})
 		if o.err == nil && o.reply.Code == errs.UnsettledLimit {
 			// The group reached its limit of unacknowledged entries at some point during the wait. Read again, and report that error only
 			// if it still applies.
 			if o.reply = (raft.Reply{}); waiting.Err() == nil && (claim == nil || op.Block > 0 && time.Since(begun) >= op.Block) {
-				o.reply, o.err = c.s.backend.Propose(ctx, raft.Proposal{Command: cmd})
+				o.reply, o.err = c.s.backend.Propose(ctx, raft.Proposal{Command: cmd, Tag: tag})
 			}
 		}
 		return o
 	}, func(o *outcome) bool {
-		if o.err == nil && !gave(&o.reply) {
+		if o.err == nil && !delivered(&o.reply) {
 			return false
 		}
 		c.replies.NoteWrite(&o.reply, o.err)
 		c.formatDelivery(op, &o.reply.Result, o.err)
 		return true
 	})
+}
+
+// delivered reports whether the reply to XREADGROUP has entries or an error.
+func delivered(r *raft.Reply) bool {
+	return r.Code != errs.OK || r.Stream != nil && (streamcmd.HasEntries(r.Stream.Reads) || r.Stream.Rest != nil)
 }
 
 // claimEveryMin and claimEveryMax bound the interval at which XREADGROUP CLAIM BLOCK polls for idle entries.

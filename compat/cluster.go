@@ -38,6 +38,9 @@ func (c *conn) addressOf(n *raft.NodeStatus, self string) (host, port string) {
 		return host, port
 	}
 	local, _, _ := net.SplitHostPort(c.nc.LocalAddr().String())
+	if isLoopback(local) && net.ParseIP(c.connectorHost) != nil && c.s.opts.TLS == nil { // the connector is on this machine
+		local = c.connectorHost
+	}
 	peer, _, _ := net.SplitHostPort(n.Peer)
 	if secure, ok := c.nc.(*tls.Conn); ok {
 		local = cmp.Or(secure.ConnectionState().ServerName, local) // the certificate is valid for it

@@ -23,6 +23,7 @@ import (
 	"tercet.dev/tercet/compat/internal/conn/publishing"
 	"tercet.dev/tercet/compat/internal/conn/replies"
 	"tercet.dev/tercet/compat/internal/held"
+	"tercet.dev/tercet/compat/internal/link"
 	"tercet.dev/tercet/compat/internal/lua/scripting"
 	"tercet.dev/tercet/compat/internal/observe/monitor"
 	"tercet.dev/tercet/compat/internal/upstream/passthrough"
@@ -91,6 +92,10 @@ type conn struct {
 	// reply, in case the client deletes its own user.
 	changesUsers atomic.Bool
 
+	// link is nil for a direct client. connectorHost is the address at which a connector's client has reached that.
+	link          *link.Conn
+	connectorHost string
+
 	// upstream is nil if the server has none.
 	upstream *passthrough.Client
 
@@ -125,6 +130,7 @@ func newConn(s *Server, nc net.Conn) *conn {
 	c.scripts = scripting.Pipeline{
 		Replies: c.replies, Memory: c.memory, Databases: s.databases(), Propose: c.proposeScripts, Perform: c.performNote,
 		Publishing: c.publishes.Busy, Feed: s.messages,
+		Unlogged: func(number uint64, reply []byte) { c.link.Unlogged(number, reply) },
 	}
 	c.runs.Replies = c.replies
 	c.deliveries = delivery.Client{Backend: s.backend, Timeout: s.limits.RequestTimeout, Replies: c.replies, Memory: c.memory, Log: s.log}
@@ -172,6 +178,7 @@ func (c *conn) serve() {
 			}
 		}
 		if errors.Is(err, resp.ErrMemory) && c.memory.Refusal() != nil { // the reader skips the rest of the command
+			c.link.Begin()
 			c.reject(nil, render.ErrorText(c.memory.Refusal()))
 			if c.replies.EndCommand(); c.upstream == nil || !c.upstream.InTransaction() { // the upstream would commit without it
 				continue
@@ -236,6 +243,7 @@ func isOpen(u *acl.User) bool { return u.Enabled && u.NoPassword }
 
 func (c *conn) setUser(u *acl.User, authenticated bool) {
 	c.user, c.authenticated = u, authenticated
+	c.link.SetUser(u.Name)
 	c.desc.set(func(d *description) { d.user = u.Name })
 	if authenticated {
 		c.anonymous.Store(false)

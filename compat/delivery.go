@@ -15,7 +15,11 @@ import (
 func (c *conn) poll(op *operation.Op) {
 	ctx, cancel := c.requestContext()
 	defer cancel()
-	reply, err := c.s.backend.Propose(ctx, raft.Proposal{Command: op.Encode()})
+	tag := c.link.Tag()
+	reply, err := c.s.backend.Propose(ctx, raft.Proposal{Command: op.Encode(), Tag: tag})
+	if reply.Index == 0 {
+		c.link.NotLogged(tag)
+	}
 	c.replies.NoteWrite(&reply, err)
 	c.formatDelivery(op, &reply.Result, err)
 	c.replies.Emit()
@@ -24,7 +28,7 @@ func (c *conn) poll(op *operation.Op) {
 // formatDelivery is formatResult for a command that delivers stream entries.
 func (c *conn) formatDelivery(op *operation.Op, r *proto.Result, err error) {
 	if err == nil {
-		err = c.deliveries.Finish(op.Command, r, c.replies.Held())
+		err = c.deliveries.Finish(op.Command, r, c.replies.Held(), c.link.TagWait())
 	}
 	c.formatResult(op.Format, r, err)
 }
@@ -34,12 +38,13 @@ const withdrawTimeout = 100 * time.Millisecond
 
 // abandonRead ends a blocking read without its result, and has any entries taken back. out is valid once received is closed.
 func (c *conn) abandonRead(read *proto.StreamReadGroup, ended ending, out *outcome, received <-chan struct{}, cancel context.CancelFunc) {
+	tag := c.link.TagWait()
 	go func() {
 		defer cancel()
 		defer time.AfterFunc(pushBackTimeout, cancel).Stop()
 		<-received
 		if out.err == nil {
-			c.deliveries.TakeBack(read, &out.reply.Result)
+			c.deliveries.TakeBack(read, &out.reply.Result, tag)
 		}
 	}()
 	if ended != clientGone {

@@ -6,11 +6,17 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/command"
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/internal/conn/pipeline"
+	"tercet.dev/tercet/compat/internal/link"
 	"tercet.dev/tercet/compat/internal/observe/cmdstats"
 )
 
 func (c *conn) dispatch(args [][]byte) {
 	s := c.s
+	if len(args[0]) == len(link.Command) && is(args[0], link.Command) && !c.sentinelOnly {
+		c.frame(args)
+		return
+	}
+	c.link.Begin()
 	s.counts.commands.Add(1)
 	proxied := s.opts.Upstream != nil && !c.sentinelOnly
 	if proxied && c.authenticated && c.usersRev == s.usersRev.Load() {
@@ -108,6 +114,9 @@ func (c *conn) run(spec *command.Spec, args [][]byte) {
 	h := &handlers[spec.ID]
 	stats := c.s.ran(spec)
 	c.replies.Command().Stats = stats
+	if c.link.Replaying() && c.replay(spec) {
+		return
+	}
 	if h.local != nil {
 		if !c.planLocal(h.effects) {
 			return

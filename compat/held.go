@@ -20,15 +20,20 @@ func (c *conn) heldKeys(patterns *held.Patterns, row *kv.Command, args [][]byte)
 	return patterns.Select(row, args)
 }
 
-// hold turns the call of a pop into a held one. It returns nil after it has replied with an error.
-func (c *conn) hold(call *proto.Call, keys []byte) *held.Pop {
+// hold turns the call of a pop into a held one. The pop is nil if a connector holds it. hold returns false after it has replied with an
+// error.
+func (c *conn) hold(call *proto.Call, keys []byte) (_ *held.Pop, ok bool) {
+	if l := c.link; l != nil && l.Ticket != nil {
+		call.Args = held.Wrap(l.Holder, l.Ticket, keys, call.Args)
+		return nil, true
+	}
 	pop, args, err := c.holds.Begin(keys, call.Args)
 	if err != nil {
 		c.replies.Fail(render.ErrorText(err))
-		return nil
+		return nil, false
 	}
 	call.Args, c.replies.Command().Receipt = args, pop
-	return pop
+	return pop, true
 }
 
 // changeHeldPatterns returns the change of held.Parameter. It is complete once every reachable node has the value.

@@ -1,12 +1,14 @@
 package compat
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"runtime"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"tercet.dev/tercet/compat/internal/commands/render"
@@ -141,6 +143,9 @@ func infoClients(c *conn, b *strings.Builder) {
 	line(b, "pubsub_clients", s.bus.Clients())
 }
 
+// processLimit is for a node that watches no limit. Reading it takes several files.
+var processLimit = sync.OnceValue(memory.ProcessLimit)
+
 func infoMemory(c *conn, b *strings.Builder) {
 	size := func(name string, bytes int64) {
 		line(b, name, bytes)
@@ -152,7 +157,7 @@ func infoMemory(c *conn, b *strings.Builder) {
 	size("used_memory_rss", resident)
 	size("used_memory_peak", peak)
 	line(b, "used_memory_peak_perc", fmt.Sprintf("%.2f%%", 100*float64(used)/float64(peak)))
-	size("total_system_memory", memory.ProcessLimit())
+	size("total_system_memory", cmp.Or(headroom.Current().Limit, processLimit()))
 	line(b, "used_memory_lua", script.MemoryInUse())
 	line(b, "maxmemory", 0)
 	line(b, "maxmemory_human", "0B")

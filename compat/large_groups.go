@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/internal/conn/staging"
+	"tercet.dev/tercet/compat/internal/link"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/errs"
@@ -33,6 +34,16 @@ func (b *wait) nextAfterSteps() ending {
 		b.time = time.After(leaderGrace)
 	}
 	return unfinished
+}
+
+// proposeSteps returns conn.propose for a command that takes several steps.
+func (c *conn) proposeSteps() func([]byte, *staging.Uploads) (raft.Reply, error) {
+	tag := c.link.Tag()
+	return func(cmd []byte, staged *staging.Uploads) (raft.Reply, error) {
+		reply, err := c.proposeTagged(cmd, staged, tag)
+		tag = link.Follow(tag, proto.TagContinue)
+		return reply, err
+	}
 }
 
 // deleteConsumerInSteps runs XGROUP DELCONSUMER as several commands, and adds up their counts.

@@ -9,6 +9,8 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/render"
 )
 
+const errNoAuth = "NOAUTH Authentication required."
+
 func (c *conn) needsLogin() bool { return !c.authenticated && !c.anonymous.Load() }
 
 // beforeLogin checks the command of a client that has not authenticated, and returns the error, or "".
@@ -19,7 +21,7 @@ func (c *conn) beforeLogin(spec *command.Spec, args [][]byte) (refusal string) {
 			c.anonymous.Store(true)
 		}
 	case !spec.Is(command.NoAuth):
-		refusal = "NOAUTH Authentication required."
+		refusal = errNoAuth
 	}
 	return refusal
 }

@@ -49,7 +49,7 @@ func (c *conn) refreshUser(rev uint64) bool {
 // currentUser implements passthrough.Conn.User.
 func (c *conn) currentUser() (_ *acl.User, refusal string) {
 	if rev := c.s.usersRev.Load(); rev != c.usersRev && !c.refreshUser(rev) {
-		return nil, "NOAUTH Authentication required."
+		return nil, errNoAuth
 	}
 	return c.user, ""
 }

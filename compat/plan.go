@@ -6,11 +6,11 @@ import (
 	"tercet.dev/tercet/compat/internal/conn/delivery"
 	"tercet.dev/tercet/compat/internal/conn/pipeline"
 	"tercet.dev/tercet/compat/internal/conn/staging"
+	"tercet.dev/tercet/compat/internal/link"
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/raft"
 )
 
 // loggedPendingMax is the COUNT up to which the reply to XPENDING fits the log, with consumer names of any length.
@@ -50,11 +50,19 @@ func refine(e pipeline.Effects, op *operation.Op) pipeline.Effects {
 }
 
 // plan asks the planner for the current command's step, and passes its barrier. conflict is
-// pipeline.State.Conflict. It returns false if the connection was closed meanwhile.
+// pipeline.State.Conflict. It returns false if the connection was closed meanwhile, or the command has been refused.
 func (c *conn) plan(e pipeline.Effects, conflict bool) (pipeline.Step, bool) {
 	// A subscriber's own messages must follow the reply, and an upstream's replies arrive only on demand.
 	if c.subs != nil && e.Has(pipeline.Publishes|pipeline.Script) || c.upstream != nil && e.Has(pipeline.Publishes) {
 		e |= pipeline.Exclusive
+	}
+	if c.link != nil && e.Has(pipeline.Reads|pipeline.Writes) {
+		if c.link.Overtaken() {
+			c.planLocal(0)
+			c.replies.Fail(link.ErrOvertaken)
+			return pipeline.Step{}, false
+		}
+		c.link.UsesData()
 	}
 	step := c.order.Plan(e, pipeline.State{
 		InFlight: c.replies.InFlight(), More: c.r.Buffered() > 0, Open: c.scripts.Continues(c.user), Conflict: conflict, Runner: c.mayUseRunner,
@@ -83,8 +91,9 @@ func (c *conn) pass(b pipeline.Barrier) bool {
 	if b >= pipeline.Send {
 		c.reads.check.Reset()
 		c.scripts.Run() // only one of these two batches is open
-		if cmd, complete := c.runs.End(); cmd != nil {
-			c.s.backend.Submit(raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout, Origin: c.tracking.noLoop}, c.afterInvalidations(complete))
+		if kind, n := c.runs.Open(); n > 0 {
+			cmd, complete := c.runs.End()
+			c.s.backend.Submit(c.proposal(cmd, c.link.TagMerged(n, link.Merged(kind))), c.afterInvalidations(complete))
 		}
 		if c.upstream != nil {
 			c.upstream.Flush()
@@ -103,13 +112,20 @@ func (c *conn) endInput() {
 
 // mayUseRunner implements pipeline.State.Runner. NOLOOP cannot tell whose writes a commit has.
 func (c *conn) mayUseRunner() bool {
-	return c.tracking.noLoop == nil && c.upstream == nil && (c.scripts.Continues(c.user) || c.s.leaderRunsScripts())
+	return c.tracking.noLoop == nil && c.upstream == nil && !c.link.Replaying() && (c.scripts.Continues(c.user) || c.s.leaderRunsScripts())
 }
 
 // execute takes a command on keys or streams along its route.
 func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation.Op, stale bool) {
 	_, c.replies.Command().Adds = op.Command.(*proto.StreamAdd)
+	op.Runs = op.Runs && !c.link.Replaying()
 	e := refine(handlers[spec.ID].effects, op)
+	switch {
+	case c.link.Recalls(): // also a read gets its result from the log
+		e, stale = e|pipeline.Writes, false
+	case c.link != nil && op.Query != nil && !op.Query.Kind.Recorded(): // so that a later write can take the reply along
+		e |= pipeline.Unbounded
+	}
 	if c.waitsAlone(op.Command) {
 		e |= pipeline.Exclusive
 	}
@@ -136,13 +152,18 @@ func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation.Op, stal
 	case !ok:
 	case step.Route == pipeline.Read && e.Has(pipeline.Collects):
 		c.reads.add(spec, args, stale)
+		c.link.CollectRead()
 	case step.Route == pipeline.Transact:
 		c.joinScripts(args, e)
 	case op.Runs && e.Has(pipeline.Writes) && op.Size <= limits.FieldsBytesMax:
 		c.runs.Begin(op, args, c.db)
+		c.link.BeginMerge()
 	default:
 		c.bind(op, spec, args)
-		if heldKeys == nil || c.hold(op.Command.(*proto.Call), heldKeys) != nil {
+		if heldKeys != nil {
+			_, ok = c.hold(op.Command.(*proto.Call), heldKeys)
+		}
+		if ok {
 			c.executeSingle(spec, args, op, step, stale)
 		}
 	}
@@ -153,6 +174,9 @@ func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation.Op, stal
 func (c *conn) executeSingle(spec *command.Spec, args [][]byte, op *operation.Op, step pipeline.Step, stale bool) {
 	if op.Paged {
 		delivery.AllowRest(op.Command)
+	}
+	if takes(op) && c.link.Recalls() && c.replayBlocking(op) {
+		return
 	}
 	group, _ := op.Command.(*proto.StreamGroup)
 	switch {
@@ -173,7 +197,7 @@ func (c *conn) executeSingle(spec *command.Spec, args [][]byte, op *operation.Op
 	case step.Sync && op.Polls:
 		c.poll(op)
 	case step.Sync && group != nil && group.Op == proto.GroupDelConsumer:
-		result, err := deleteConsumerInSteps(*group, c.propose)
+		result, err := deleteConsumerInSteps(*group, c.proposeSteps())
 		c.formatResult(op.Format, &result, err)
 		c.replies.Emit()
 	case step.Sync:
@@ -181,7 +205,7 @@ func (c *conn) executeSingle(spec *command.Spec, args [][]byte, op *operation.Op
 		c.formatDelivery(op, &reply.Result, err)
 		c.replies.Emit()
 	case op.Command.Kind().Is(trait.Delivers):
-		c.deliveries.Submit(op, c.replyRoom(op))
+		c.deliveries.Submit(op, c.replyRoom(op), c.link.Tag())
 	default:
 		c.submit(op.Encode(), op.Format, nil, c.replyRoom(op), nil)
 	}

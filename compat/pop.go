@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/internal/conn/memory"
 	"tercet.dev/tercet/compat/internal/held"
+	"tercet.dev/tercet/compat/internal/link"
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/origin"
@@ -37,6 +38,7 @@ var noRows = kv.NewOverlay(nil)
 type blockedPop struct {
 	row  *kv.Command
 	call *proto.Call
+	tag  *proto.Tag
 	// heldKeys is what patterns has selected, or nil if the pop is not held.
 	patterns *held.Patterns
 	heldKeys []byte
@@ -80,6 +82,8 @@ func (c *conn) pop(op *operation.Op) {
 		timeout = op.Block
 	} else if timeout == 0 {
 		timeout = forever
+	} else {
+		timeout = c.link.Left(timeout)
 	}
 	c.replies.AwaitLarge()
 	call.Args = cloneArgs(call.Args) // copy the arguments: reading ahead moves the buffer that they refer to
@@ -92,11 +96,12 @@ func (c *conn) pop(op *operation.Op) {
 
 // tryPop waits once, and writes the reply unless it returns reconfigured.
 func (c *conn) tryPop(row *kv.Command, call *proto.Call, timeout time.Duration) ending {
-	p := &blockedPop{row: row, call: call, memory: c.memory, patterns: c.s.holder.Setting.Current()}
+	p := &blockedPop{row: row, call: call, tag: c.link.TagWait(), memory: c.memory, patterns: c.s.holder.Setting.Current()}
 	proposed := proto.BlockingCall{Call: *call}
 	var hold *held.Pop
 	if p.heldKeys = c.heldKeys(p.patterns, row, call.Args); p.heldKeys != nil {
-		if hold = c.hold(&proposed.Call, p.heldKeys); hold == nil {
+		var ok bool
+		if hold, ok = c.hold(&proposed.Call, p.heldKeys); !ok {
 			return woken
 		}
 	}
@@ -139,7 +144,7 @@ func (s *Server) startPop(p *blockedPop, g *grant, cmd []byte, timeout time.Dura
 		again, p.err = g.confirm(ctx, s, p.stop)
 		// An overloaded node may return an empty result before the timeout, so repeat the pop until the timeout has passed.
 		for again = again && !p.decided.Swap(true); again; again = time.Now().Before(until) && !closed(p.stop) {
-			pop := raft.Proposal{Command: cmd, Wait: max(time.Until(until), time.Millisecond), Stop: p.stop, Reserve: p.reserve, Origin: by}
+			pop := raft.Proposal{Command: cmd, Wait: max(time.Until(until), time.Millisecond), Stop: p.stop, Reserve: p.reserve, Origin: by, Tag: p.tag}
 			if p.reply, p.err = s.backend.Propose(ctx, pop); !p.empty() {
 				return
 			}
@@ -215,7 +220,7 @@ func (s *Server) pushBack(p *blockedPop) {
 	if err == nil && p.reply.Stream != nil {
 		var reply raft.Reply
 		if args := kv.UndoPop(p.call.Args, p.reply.Stream.Value); args != nil && !p.holds(args[1]) {
-			reply, err = s.stager.Propose(ctx, (&proto.Call{DB: p.call.DB, Args: args}).AppendTo(nil))
+			reply, err = s.stager.Propose(ctx, (&proto.Call{DB: p.call.DB, Args: args}).AppendTo(nil), link.Follow(p.tag, proto.TagUndo))
 		}
 		if err == nil && reply.Code != errs.OK {
 			err = errs.Of(reply.Code)

@@ -95,7 +95,9 @@ func (c *conn) submitRead(op *operation.Op) {
 	cmd := exec.AppendTo(make([]byte, 0, op.Size+64))
 	s := c.replies.Enqueue(unwrap, len(cmd)+c.replyRoom(op))
 	reserve, _ := s.Callbacks()
-	c.s.backend.Submit(raft.Proposal{Command: cmd, Require: raft.Majority, Timeout: c.s.limits.RequestTimeout, Reserve: reserve}, func(r raft.Reply, err error) {
+	p := raft.Proposal{Command: cmd, Require: raft.Majority, Timeout: c.s.limits.RequestTimeout, Reserve: reserve, Tag: c.link.Tag()}
+	recalls := p.Tag.Recalls()
+	c.s.backend.Submit(p, func(r raft.Reply, err error) {
 		r.Zones = 0 // a read wrote nothing, so WAIT must not count it
 		if err == nil && r.Code == errs.OK && r.Stream != nil && len(r.Stream.Exec) == 1 {
 			x := &r.Stream.Exec[0]
@@ -104,9 +106,15 @@ func (c *conn) submitRead(op *operation.Op) {
 				return
 			}
 		}
+		if recalls { // later commands may have run already
+			s.Complete(raft.Reply{}, errNotRepeatable)
+			return
+		}
 		go c.repeatRead(s, q, number)
 	})
 }
+
+var errNotRepeatable = errs.New(errs.Overloaded, "the read could not be served ahead of later commands in the pipeline")
 
 // repeatRead runs a read that the log has not answered as a query, once all earlier commands have
 // completed. The read fails if that would put it behind a later command.
@@ -117,7 +125,7 @@ func (c *conn) repeatRead(s *replies.Slot, q proto.Query, number uint64) {
 	}
 	a, err := pager{c.memory, s.Held(), c.query}.read(q)
 	if render.IsCommandResult(errs.CodeOf(err)) && !c.repeats.Repeated(number) {
-		err = errs.New(errs.Overloaded, "the read could not be served ahead of later commands in the pipeline")
+		err = errNotRepeatable
 	}
 	s.Complete(raft.Reply{Result: proto.Result{Stream: &proto.StreamResult{Exec: []proto.ExecResult{{Answer: &a}}}}}, err)
 }

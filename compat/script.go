@@ -12,10 +12,12 @@ import (
 	"tercet.dev/tercet/compat/internal/conn/memory"
 	"tercet.dev/tercet/compat/internal/conn/pipeline"
 	"tercet.dev/tercet/compat/internal/conn/staging"
+	"tercet.dev/tercet/compat/internal/link"
 	"tercet.dev/tercet/compat/internal/lua/scripting"
 	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/compat/internal/tracking"
 	"tercet.dev/tercet/compat/resp"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/raft"
 )
@@ -40,6 +42,20 @@ func (s *Server) newScriptRunner() *scripting.Runner {
 	return r
 }
 
+// copyScripts fetches the other nodes' scripts once this node knows a leader, and so reaches a majority.
+func (s *Server) copyScripts() {
+	changed, stop := s.backend.Watch(raft.WatchLeader, "")
+	defer stop()
+	for s.backend.Status().Leader == "" {
+		select {
+		case <-changed:
+		case <-s.ctx.Done():
+			return
+		}
+	}
+	s.scripts.CopyFromOthers()
+}
+
 // scriptLog returns the implementation of redis.log.
 func scriptLog(log hclog.Logger) func(level int, message string) {
 	levels := [...]hclog.Level{hclog.Trace, hclog.Debug, hclog.Info, hclog.Warn}
@@ -50,6 +66,11 @@ func scriptLog(log hclog.Logger) func(level int, message string) {
 
 // addUnit adds a script or a transaction to the client's request for the script runner.
 func (c *conn) addUnit(p *scripting.Pending, u *scripting.Unit, step pipeline.Step) {
+	if o := c.link.Result().Outcome; o != nil {
+		c.replayUnit(p, u, o)
+		return
+	}
+	p.Number = c.link.Number()
 	if t := &c.tracking; t.tracker != nil && t.tracked() {
 		u.Tracked = true
 		keys, number, format := t.tracker.keys, t.commands, p.Format
@@ -70,7 +91,7 @@ func (c *conn) addUnit(p *scripting.Pending, u *scripting.Unit, step pipeline.St
 
 // joinScripts adds a command that is no script to that request.
 func (c *conn) joinScripts(args [][]byte, e pipeline.Effects) {
-	p := &scripting.Pending{Format: formatScript}
+	p := &scripting.Pending{Number: c.link.Number(), Format: formatScript}
 	if e.Has(pipeline.Reads) {
 		p.Format = func(w *resp.Buffer, o *scripting.Outcome) {
 			formatScript(w, o)
@@ -81,9 +102,10 @@ func (c *conn) joinScripts(args [][]byte, e pipeline.Effects) {
 }
 
 // proposeScripts sends a request to the leader, as an upload if it is large.
-func (c *conn) proposeScripts(request []byte) (raft.Reply, error) {
+func (c *conn) proposeScripts(request []byte, first uint64, n int) (raft.Reply, error) {
+	tag := func() *proto.Tag { return c.link.TagBatch(first, n, link.Scripts) }
 	if c.replies.AwaitLarge(); len(request) <= staging.InlineBytesMax {
-		reply, err := c.propose(request, nil)
+		reply, err := c.proposeTagged(request, nil, tag())
 		// The leader hands its own clients a reply of any size if the scripts wrote nothing. If it does
 		// not fit the budget, drop it, wait, and run them again.
 		size := int64(render.ContentBytes(reply.Stream))
@@ -96,13 +118,13 @@ func (c *conn) proposeScripts(request []byte) (raft.Reply, error) {
 		if err := c.memory.Await(c.replies.Held(), size); err != nil {
 			return raft.Reply{}, err
 		}
-		return c.propose(request, nil)
+		return c.proposeTagged(request, nil, tag())
 	}
 	uploaded, staged, err := c.s.stager.Command(request)
 	if err != nil {
 		return raft.Reply{}, err
 	}
-	return c.propose(uploaded, staged)
+	return c.proposeTagged(uploaded, staged, tag())
 }
 
 func (c *conn) performNote(user string, note scripting.Note) {

@@ -13,11 +13,19 @@ import (
 // isEval reports whether only the script runner can execute a command.
 func isEval(spec *command.Spec) bool { return handlers[spec.ID].effects.Has(pipeline.Script) }
 
+func (c *conn) parseEval(spec *command.Spec, a [][]byte, p *scripting.Pending) (scripting.Step, string) {
+	step, text := c.s.scripts.ParseEval(spec, a, c.db, p)
+	if c.link != nil {
+		c.s.scripts.Share(p)
+	}
+	return step, text
+}
+
 func evalCommand(name string) func(*conn, [][]byte) {
 	spec := command.Lookup(name)
 	return func(c *conn, a [][]byte) {
 		p := &scripting.Pending{Format: formatScript}
-		step, text := c.s.scripts.ParseEval(spec, a, c.db, p)
+		step, text := c.parseEval(spec, a, p)
 		if text != "" {
 			c.w.Error(text)
 			return
@@ -63,7 +71,7 @@ func (c *conn) execScripts(t *transaction, watches []proto.Watch, refused map[in
 			op, text = c.buildMessage(t.tally, q)
 			u.Receipts = t.tally.Receipts
 		case isEval(q.spec):
-			step, text = c.s.scripts.ParseEval(q.spec, q.args, c.db, p)
+			step, text = c.parseEval(q.spec, q.args, p)
 		case handlers[q.spec.ID].build == nil && planned.Sync: // otherwise it is a PUBLISH
 			parts[i].local = q
 			c.applyEarly(q)

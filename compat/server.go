@@ -333,6 +333,9 @@ func (s *Server) begin() {
 		endWatch()
 	})
 	s.wg.Go(s.invalidateWithoutLeader)
+	if s.replica != nil {
+		s.wg.Go(s.copyScripts)
+	}
 	if s.sendsKeyEvents() {
 		s.wg.Go(s.followKeyEvents)
 	}

@@ -29,7 +29,17 @@ func (c *conn) submit(cmd []byte, format render.Func, staged *staging.Uploads, r
 	if tally != nil {
 		complete = c.s.afterDelivery(tally, complete)
 	}
-	c.s.backend.Submit(raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout, Reserve: reserve, Origin: c.tracking.noLoop}, c.afterInvalidations(complete))
+	p := c.proposal(cmd, c.link.Tag())
+	p.Reserve = reserve
+	c.s.backend.Submit(p, c.afterInvalidations(complete))
+}
+
+// proposal returns the proposal of a write. tag is nil for a direct client.
+func (c *conn) proposal(cmd []byte, tag *proto.Tag) raft.Proposal {
+	if tag != nil && len(cmd)+tag.Size() > staging.InlineBytesMax {
+		tag.Earlier = nil
+	}
+	return raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout, Origin: c.tracking.noLoop, Tag: tag}
 }
 
 // replyRoom returns how many bytes of the client's pipeline limit (Limits.PipelineBytes) to reserve for an operation's reply: 0 unless the
@@ -83,12 +93,20 @@ func (c *conn) submitBulk(op *operation.Op) {
 // propose proposes a write and waits for its result; staged holds the write's uploads, if any. The request timeout does not count time
 // spent waiting for the leader to run scripts, which a context deadline would.
 func (c *conn) propose(cmd []byte, staged *staging.Uploads) (raft.Reply, error) {
+	return c.proposeTagged(cmd, staged, c.link.Tag())
+}
+
+// proposeTagged is propose for what is not the whole running command.
+func (c *conn) proposeTagged(cmd []byte, staged *staging.Uploads, tag *proto.Tag) (raft.Reply, error) {
 	c.memory.ReleaseInput()
-	reserve := func(kept context.Context, bytes int64) bool {
+	p := c.proposal(cmd, tag)
+	p.Reserve = func(kept context.Context, bytes int64) bool {
 		return c.memory.ReserveReply(kept, c.replies.Held(), bytes)
 	}
-	p := raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout, Reserve: reserve, Origin: c.tracking.noLoop}
 	reply, err := c.s.backend.Propose(context.Background(), p)
+	if reply.Index == 0 {
+		c.link.NotLogged(tag)
+	}
 	staged.End(err != nil || reply.Code != errs.OK)
 	c.replies.NoteWrite(&reply, err)
 	c.tracking.tracker.await(reply.Index)

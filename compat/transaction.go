@@ -154,6 +154,11 @@ func cmdExec(c *conn, _ [][]byte) {
 		return
 	}
 	t.effects = c.transactionEffects(t, len(watches) > 0, len(refused) > 0)
+	if c.link.Result().Outcome != nil {
+		t.effects |= pipeline.Script
+	} else if c.link.Recalls() {
+		t.effects |= pipeline.Writes
+	}
 	c.track(t.commands...)
 	step, ok := c.plan(t.effects, c.deliveries.Polls.Any() || t.tally != nil && c.publishes.Busy())
 	if ok && step.Route == pipeline.Read {
@@ -276,6 +281,12 @@ func (c *conn) execLogged(t *transaction, watches []proto.Watch, refused map[int
 		c.w.Error(render.ErrorText(err))
 		return
 	}
+	if c.link != nil && readsOnlyStreams(&exec) {
+		c.planLocal(pipeline.Ordered)
+		reply, err := c.proposeTagged(cmd, staged, nil) // the log keeps no answer, so a later write takes the reply along
+		c.formatResult(format, &reply.Result, err)
+		return
+	}
 	if !sync {
 		// Reserve pipeline space for two large replies, because the engine limits the reply sizes of a transaction's writes and of its
 		// reads separately.
@@ -287,6 +298,12 @@ func (c *conn) execLogged(t *transaction, watches []proto.Watch, refused map[int
 		c.s.messages.Await(reply.Index, t.tally)
 	}
 	c.formatResult(format, &reply.Result, err)
+}
+
+// readsOnlyStreams reports whether a transaction writes nothing, and reads a stream.
+func readsOnlyStreams(exec *proto.Exec) bool {
+	return !slices.ContainsFunc(exec.Ops, func(op proto.ExecOp) bool { return op.Query == nil }) &&
+		slices.ContainsFunc(exec.Ops, func(op proto.ExecOp) bool { return !op.Query.Kind.Recorded() })
 }
 
 // buildQueued is build for a command of a transaction.
@@ -408,6 +425,9 @@ func cmdWatch(c *conn, a [][]byte) {
 	answer, err := c.readVersions(keys)
 	if err != nil {
 		c.w.Error(render.ErrorText(err))
+		return
+	}
+	if !c.carryVersions(answer.Stream.Keys) {
 		return
 	}
 	for i, k := range answer.Stream.Keys {

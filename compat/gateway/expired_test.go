@@ -88,3 +88,27 @@ func TestResultAfterTheRetention(t *testing.T) {
 		t.Errorf("left over: %s", keys)
 	}
 }
+
+// Releases up to 0.11.0 stored no reason for such a dead letter.
+func TestExpiredDeadLetterWithoutAReason(t *testing.T) {
+	testenv.Integration(t)
+	r := redistest.Start(t)
+	a := open(t, Options{Target: Target{Addr: r.Addr()}})
+	a.send("t", "x")
+	a.one("t", "g", "x")
+	expireAt(r, "t", time.Now().Add(-time.Second))
+	a.sweep("t")
+	const forget = `local n = 0
+		for _, key in ipairs(redis.call('KEYS', '{t}:tercet:group:*')) do
+			for _, field in ipairs(redis.call('TYPE', key).ok == 'hash' and redis.call('HKEYS', key) or {}) do
+				if field:find('^expired:') then n = n + redis.call('HDEL', key, field) end
+			end
+		end
+		return n`
+	if n := r.Do("EVAL", forget, "0"); n != "1" {
+		t.Fatalf("%s reasons were stored", n)
+	}
+	if body := a.call("GET", "/v1/topics/t/groups/g/parked", "").body; !strings.Contains(body, `"reason":"expired"`) {
+		t.Error(body)
+	}
+}

@@ -114,21 +114,39 @@ func (c *Client) AwaitSent() {
 
 // Begin starts a pop, and returns the arguments to propose in its place. keys comes from Holder.Select.
 func (c *Client) Begin(keys []byte, args [][]byte) (*Pop, [][]byte, error) {
+	p, err := c.Issue(IsSidekiq(args))
+	if err != nil {
+		return nil, nil, err
+	}
+	return p, Wrap(c.h.name, p.Ticket(), keys, args), nil
+}
+
+// Issue starts a pop. unrecorded says that its worker runs a job without writing first, so that repeating the job would only prolong an
+// overload.
+func (c *Client) Issue(unrecorded bool) (*Pop, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {
-		return nil, nil, errs.Of(errs.Draining)
+		return nil, errs.Of(errs.Draining)
 	}
 	if !c.used.Swap(true) {
 		c.socket.open(c.nc)
 	}
 	ticket, err := c.h.issue(&c.spare)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	p := &Pop{c: c, ticket: ticket, unrecorded: isSidekiq(args)} // repeating its jobs would only prolong an overload
+	p := &Pop{c: c, ticket: ticket, unrecorded: unrecorded}
 	c.running = append(c.running, p)
-	return p, append(append(make([][]byte, 0, 4+len(args)), holdPop, c.h.name, ticket.AppendTo(nil), keys), args...), nil
+	return p, nil
+}
+
+// Ticket returns the pop's encoded ticket.
+func (p *Pop) Ticket() []byte { return p.ticket.AppendTo(nil) }
+
+// Wrap returns the arguments that make a pop a held one.
+func Wrap(holder, ticket, keys []byte, args [][]byte) [][]byte {
+	return append(append(make([][]byte, 0, kv.HoldPopArguments+len(args)), holdPop, holder, ticket, keys), args...)
 }
 
 var holdPop = []byte(kv.HoldPop)
@@ -139,13 +157,19 @@ func (p *Pop) Result(code errs.Code, r *proto.StreamResult, err error) {
 	if p == nil {
 		return
 	}
+	unknown := err != nil && errs.From(err).Outcome() == errs.Unknown || err == nil && code != errs.OK
+	p.End(err == nil && r != nil && hasElements(r.Value), unknown)
+}
+
+// End is Result for a caller that knows whether the reply has elements, or leaves that unknown.
+func (p *Pop) End(took, unknown bool) {
 	c := p.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
 	case c.closed: // Closed has returned it
-	case err != nil && errs.From(err).Outcome() == errs.Unknown, err == nil && code != errs.OK: // Queued returns what it may have taken
-	case err == nil && r != nil && hasElements(r.Value):
+	case unknown: // Queued returns what it may have taken
+	case took:
 		p.took, p.outages, p.overloads = true, c.h.outages.contact(c.h.OutageMin), c.overloads.Load()
 		c.h.took(p.ticket)
 	case c.endRunningLocked(p):

@@ -23,7 +23,7 @@ func fetches(name string, args [][]byte) bool {
 	case "blpop":
 		return isRQ(args[1 : len(args)-1])
 	case "brpop", "bzpopmin":
-		return all(args[1:len(args)-1], isHuey) || isSidekiq(args)
+		return all(args[1:len(args)-1], isHuey) || IsSidekiq(args)
 	case "rpop", "zpopmin":
 		return isHuey(args[1])
 	}
@@ -34,8 +34,8 @@ func all(keys [][]byte, is func(key []byte) bool) bool {
 	return !slices.ContainsFunc(keys, func(key []byte) bool { return !is(key) })
 }
 
-// isSidekiq reports whether a command is the pop of a Sidekiq worker, whose timeout is a constant.
-func isSidekiq(args [][]byte) bool {
+// IsSidekiq reports whether a command is the pop of a Sidekiq worker, whose timeout is a constant.
+func IsSidekiq(args [][]byte) bool {
 	isQueue := func(key []byte) bool { return prefixEnd(key, sidekiqPrefix) >= 0 }
 	last := len(args) - 1
 	return bytes.EqualFold(args[0], []byte("brpop")) && string(args[last]) == "2" && all(args[1:last], isQueue)

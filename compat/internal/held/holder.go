@@ -55,7 +55,9 @@ type Holder struct {
 	// Tests change them before Start.
 	ConfirmAfter, SilenceMax, OutageMin, HostSilenceMax time.Duration
 
+	// backend is nil in a connector. call makes one attempt at a command, and a timeout of 0 is none.
 	backend  Backend
+	call     func(timeout time.Duration, args [][]byte) (kv.Value, error)
 	log      hclog.Logger
 	retryLog rate.Sometimes
 	// name is node followed by nonceBytes that tell this process from the node's earlier ones.
@@ -108,15 +110,22 @@ func NewHolder(backend Backend, node string, log hclog.Logger) *Holder {
 	}
 	h.Setting.current.Store(&Patterns{Replaced: make(chan struct{})})
 	h.ctx, h.cancel = context.WithCancel(context.Background())
+	h.call = func(timeout time.Duration, args [][]byte) (kv.Value, error) {
+		return Call(h.ctx, backend, timeout, args)
+	}
 	return h
 }
 
 // Start starts the goroutines, which run until Close.
 func (h *Holder) Start() {
-	h.Setting.follow(h.ctx, &h.wg)
 	h.wg.Go(func() { h.gather(h.confirmDue, h.proposeConfirmations) })
 	h.wg.Go(func() { h.gather(h.returnDue, h.proposeReturns) })
 	h.wg.Go(func() { h.gather(h.verifyDue, h.proposeTestWrite) })
+	if h.backend == nil {
+		h.wg.Go(h.beat)
+		return
+	}
+	h.Setting.follow(h.ctx, &h.wg)
 	h.wg.Go(h.probeQuorum)
 	h.wg.Go(h.watchHolders)
 }
@@ -262,7 +271,7 @@ func (h *Holder) proposeReturns() {
 // commit proposes a command until it is applied: all of them can be repeated. It returns null if the node stops first.
 func (h *Holder) commit(args ...[]byte) kv.Value {
 	for {
-		v, err := h.propose(0, args...)
+		v, err := h.call(0, args)
 		if err == nil {
 			return v
 		}
@@ -275,10 +284,10 @@ func (h *Holder) commit(args ...[]byte) kv.Value {
 	}
 }
 
-// propose makes one attempt. A timeout of 0 is none.
-func (h *Holder) propose(timeout time.Duration, args ...[]byte) (kv.Value, error) {
+// Call proposes a command of held pops once. A timeout of 0 is none.
+func Call(ctx context.Context, backend Backend, timeout time.Duration, args [][]byte) (kv.Value, error) {
 	cmd := (&proto.Call{Args: args}).AppendTo(nil)
-	reply, err := h.backend.Propose(h.ctx, raft.Proposal{Command: cmd, Require: raft.Majority, Timeout: timeout})
+	reply, err := backend.Propose(ctx, raft.Proposal{Command: cmd, Require: raft.Majority, Timeout: timeout})
 	if err != nil {
 		return kv.Null, err
 	}

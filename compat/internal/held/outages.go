@@ -87,7 +87,7 @@ func (h *Holder) verify(a arrival) {
 func (h *Holder) testWrite() (err error) {
 	deadline := time.Now().Add(writeTimeout)
 	for left := writeTimeout; left > 0; left = time.Until(deadline) {
-		_, err = h.propose(left, []byte(kv.HoldConfirm), h.name, nil)
+		_, err = h.call(left, [][]byte{[]byte(kv.HoldConfirm), h.name, nil})
 		if errs.CodeOf(err) != errs.Overloaded || !syncutil.Sleep(h.ctx, retryDelay) {
 			break
 		}

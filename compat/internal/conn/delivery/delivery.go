@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/streamcmd"
 	"tercet.dev/tercet/compat/internal/conn/memory"
 	"tercet.dev/tercet/compat/internal/conn/replies"
+	"tercet.dev/tercet/compat/internal/link"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/errs"
@@ -53,11 +54,12 @@ func AllowRest(cmd proto.Command) {
 }
 
 // Submit submits a pipelined delivery, and completes it when its reply is next. room is what it takes of the pipeline's limit.
-func (c *Client) Submit(op *operation.Op, room int) {
+// tag is nil for a direct client, here and in the other methods.
+func (c *Client) Submit(op *operation.Op, room int, tag *proto.Tag) {
 	read, cmd := op.Command, op.Encode()
 	s := c.Replies.Enqueue(op.Format, len(cmd)+room)
 	c.Polls.Begin(read, op.Paged)
-	c.Backend.Submit(raft.Proposal{Command: cmd, Timeout: c.Timeout}, func(r raft.Reply, err error) {
+	c.Backend.Submit(raft.Proposal{Command: cmd, Timeout: c.Timeout, Tag: tag}, func(r raft.Reply, err error) {
 		if err != nil || complete(read, &r.Result) {
 			c.Polls.End(read)
 			s.Complete(r, err)
@@ -67,7 +69,7 @@ func (c *Client) Submit(op *operation.Op, room int) {
 			if !isLoaded(read, &r.Result) {
 				s.AwaitTurn(context.Background(), memory.LargeBytes)
 			}
-			err := c.Finish(read, &r.Result, s.Held())
+			err := c.Finish(read, &r.Result, s.Held(), tag)
 			c.Polls.End(read)
 			s.Complete(r, err)
 		}(r)
@@ -88,11 +90,11 @@ func isLoaded(cmd proto.Command, r *proto.Result) bool {
 // Finish completes a result, up to the limit of a reply. held is the memory that the reply has reserved. The client's earlier commands
 // must have completed, or its connection be closed. If a read fails, its new entries go back to their groups, except one that
 // does not fit in memory. Those of a claim stay pending.
-func (c *Client) Finish(cmd proto.Command, r *proto.Result, held *int64) error {
+func (c *Client) Finish(cmd proto.Command, r *proto.Result, held *int64, tag *proto.Tag) error {
 	if complete(cmd, r) {
 		return nil
 	}
-	b := c.newBuilder(cmd, held)
+	b := c.newBuilder(cmd, held, link.Follow(tag, proto.TagContinue))
 	read, isRead := cmd.(*proto.StreamReadGroup)
 	b.pending = isRead && read.NoAck && r.Stream.Rest != nil && !r.Stream.Rest.NoAck
 	var err error
@@ -103,6 +105,7 @@ func (c *Client) Finish(cmd proto.Command, r *proto.Result, held *int64) error {
 	switch {
 	case err != nil && isRead:
 		aborted := *r.Stream
+		b.tag = link.Follow(tag, proto.TagUndo)
 		return b.delivery.Abort(&aborted, err)
 	case b.pending:
 		b.delivery.Acknowledge(r.Stream.Reads...)
@@ -111,14 +114,14 @@ func (c *Client) Finish(cmd proto.Command, r *proto.Result, held *int64) error {
 }
 
 // TakeBack returns the new entries of a result that will not be sent to their groups.
-func (c *Client) TakeBack(read *proto.StreamReadGroup, r *proto.Result) {
+func (c *Client) TakeBack(read *proto.StreamReadGroup, r *proto.Result, tag *proto.Tag) {
 	if r.Stream != nil {
-		_ = c.newBuilder(read, nil).delivery.Abort(r.Stream, net.ErrClosed) // it logs a failure
+		_ = c.newBuilder(read, nil, link.Follow(tag, proto.TagUndo)).delivery.Abort(r.Stream, net.ErrClosed) // it logs a failure
 	}
 }
 
-func (c *Client) newBuilder(cmd proto.Command, held *int64) *builder {
-	b := &builder{Client: c, held: held}
+func (c *Client) newBuilder(cmd proto.Command, held *int64, tag *proto.Tag) *builder {
+	b := &builder{Client: c, held: held, tag: tag}
 	b.delivery = settle.Delivery{Command: cmd, Load: b.loadEntries, Propose: b.settle, SearchTime: c.Timeout, Warn: c.Log.Warn}
 	return b
 }
@@ -128,6 +131,8 @@ type builder struct {
 	*Client
 	delivery settle.Delivery
 	held     *int64
+	// tag marks the commands that follow the first.
+	tag *proto.Tag
 	// size is the memory of the entries so far.
 	size int64
 	// pending is set if a NOACK read was logged without that option, and is acknowledged once its reply is complete.
@@ -213,7 +218,7 @@ func (b *builder) settle(cmd proto.Command) (proto.Result, error) {
 }
 
 func (b *builder) write(cmd proto.Command) (proto.Result, error) {
-	reply, err := b.Backend.Propose(context.Background(), raft.Proposal{Command: cmd.AppendTo(nil), Timeout: b.Timeout})
+	reply, err := b.Backend.Propose(context.Background(), raft.Proposal{Command: cmd.AppendTo(nil), Timeout: b.Timeout, Tag: b.tag})
 	b.Replies.NoteWrite(&reply, err)
 	return reply.Result, err
 }

@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/streamcmd"
 	"tercet.dev/tercet/compat/internal/conn/replies"
 	"tercet.dev/tercet/compat/internal/conn/setrun"
+	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
 )
@@ -33,6 +34,41 @@ type Run struct {
 	ids   []proto.StreamID
 	// sets is non-nil when merging SETs.
 	sets *setrun.Run
+}
+
+// Kind says which commands a run has. The numbers are stored with the results of connectors.
+type Kind uint8
+
+// The kinds of runs.
+const (
+	Adds Kind = 1 + iota
+	Acks
+	Sets
+)
+
+// Format writes the replies to a run of n commands.
+func (k Kind) Format(w *resp.Buffer, n int, r *proto.Result, err error) {
+	switch k {
+	case Adds:
+		streamcmd.FormatAdds(w, n, r, err)
+	case Acks:
+		streamcmd.FormatAcks(w, n, r, err)
+	case Sets:
+		setrun.Format(w, n, r, err)
+	}
+}
+
+// Open returns the kind of the open run and the number of its commands, which is 0 if there is none.
+func (r *Run) Open() (Kind, int) {
+	switch {
+	case r.slot == nil:
+		return 0, 0
+	case r.sets != nil:
+		return Sets, r.slot.Count()
+	case len(r.ids) > 0:
+		return Acks, r.slot.Count()
+	}
+	return Adds, r.slot.Count()
 }
 
 // HasSets reports whether a run of SETs is open.

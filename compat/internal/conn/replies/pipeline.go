@@ -29,6 +29,9 @@ func (q *Queue) EnqueueRun(format render.Func, formatRun func(w *resp.Buffer, n 
 // Size returns the bytes of the slot's commands.
 func (s *Slot) Size() int { return s.size }
 
+// Count returns the number of merged commands.
+func (s *Slot) Count() int { return s.run }
+
 // runBytesMax limits the size of merged commands, so that several fit in a log entry with other clients' commands.
 const runBytesMax = 64 << 10
 

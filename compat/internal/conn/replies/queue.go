@@ -42,6 +42,8 @@ type Queue struct {
 	in       input
 	memory   *memory.Client
 	observer Observer
+	// OnEmit, if set, sees and may change what Emit takes. It belongs to the reader.
+	OnEmit func(w *resp.Buffer)
 	// onBacklog is called when replies from a shared upstream connection pile up.
 	onBacklog func()
 	// lastWrite has the log index of the client's last write, and in the low zonesBits the number of zones that held it.
@@ -163,6 +165,9 @@ func (q *Queue) Emit() {
 	defer q.memory.Release(&q.held)
 	if len(q.w.B) == 0 {
 		return
+	}
+	if q.OnEmit != nil {
+		q.OnEmit(q.w)
 	}
 	q.command.Stats.Replied(q.w.B, 1)
 	if q.silence() {

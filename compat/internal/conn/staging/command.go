@@ -32,8 +32,8 @@ func (s *Stager) Command(cmd []byte) ([]byte, *Uploads, error) {
 	return uploaded.AppendTo(nil), st, err
 }
 
-// Propose applies a key command of any size that belongs to no connection.
-func (s *Stager) Propose(ctx context.Context, cmd []byte) (reply raft.Reply, err error) {
+// Propose applies a key command of any size that belongs to no connection. tag may be nil.
+func (s *Stager) Propose(ctx context.Context, cmd []byte, tag *proto.Tag) (reply raft.Reply, err error) {
 	if len(cmd) > InlineBytesMax {
 		st := &Uploads{s: s}
 		defer func() { st.End(err != nil || reply.Code != errs.OK) }()
@@ -42,7 +42,7 @@ func (s *Stager) Propose(ctx context.Context, cmd []byte) (reply raft.Reply, err
 		}
 		cmd = (&proto.Uploaded{Upload: st.uploads[0], Bytes: int64(len(cmd))}).AppendTo(nil)
 	}
-	return s.backend.Propose(ctx, raft.Proposal{Command: cmd})
+	return s.backend.Propose(ctx, raft.Proposal{Command: cmd, Tag: tag})
 }
 
 // Uploadable reports whether a command of this kind is uploaded in parts when it is too large for one log entry.

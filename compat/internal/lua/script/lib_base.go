@@ -278,6 +278,9 @@ func baseUnpack(c call) int {
 	t := c.tableArg(1)
 	first, last := c.optionalInt(2, 1), c.optionalInt(3, length(t))
 	n := max(last-first+1, 0)
+	if n > plainResultsMax && discardsResults(c.LState) { // a search for the limit, such as Dramatiq's, ends at Valkey's
+		c.fail("too many results to unpack")
+	}
 	c.checkResults(n, "results to unpack")
 	for i := first; i <= last; i++ {
 		c.Push(getIndex(t, i))

@@ -149,6 +149,7 @@ func TestOwnResults(t *testing.T) {
 		"::x::":                                syntax + "1: Lua 5.1 has no labels",
 		"goto goto":                            syntax + "1: parse error near 'goto'",
 		"return select('#',unpack({},1,2^20))": "1048576",
+		"unpack({},1,8001)":                    "-ERR user_script:1: too many results to unpack script: SHA, on @user_script:1.",
 		"return 1e+":                           syntax + "1: malformed number near '1e+\xff'",
 		"\x1bLua":                              syntax + "1: Invalid token near '\x1b'",
 		`return {loadstring('+')}`:             `*[]`,

@@ -3,6 +3,7 @@ package scripting
 import (
 	"container/list"
 	"sync"
+	"sync/atomic"
 
 	"tercet.dev/tercet/compat/internal/lua/keyless"
 	"tercet.dev/tercet/compat/internal/lua/script"
@@ -14,6 +15,8 @@ type cachedScript struct {
 	*script.Script
 	source  []byte
 	keyless keyless.History
+	// shared is set once this node has sent the script to the others for a connector's client.
+	shared atomic.Bool
 
 	// list is the LRU list that holds the script, and element its position there. The cache's lock guards both.
 	list    *scriptList

@@ -23,6 +23,10 @@ const (
 	scriptKill
 	// scriptStats asks for the reply to FUNCTION STATS, which only a node with a slow function gives.
 	scriptStats
+	// scriptShare is scriptStore for a script that a client has sent with EVAL.
+	scriptShare
+	// scriptCopy asks for the sources in one list of the cache. A 1 follows for the named scripts, or a 0.
+	scriptCopy
 )
 
 // broadcastTimeout limits how long a request about scripts waits for another node.
@@ -44,8 +48,10 @@ func (r *Runner) Received(payload []byte) []byte {
 		return nil
 	}
 	switch body := payload[1:]; payload[0] {
-	case scriptStore:
-		_, _, _ = r.cache.load(body, true) // cannot fail: the sending node has compiled the script
+	case scriptStore, scriptShare:
+		_, _, _ = r.cache.load(body, payload[0] == scriptStore) // cannot fail: the sending node has compiled the script
+	case scriptCopy:
+		return r.cache.sources(string(body) == "\x01")
 	case scriptFetch:
 		if s := r.cache.get(string(body), true); s != nil {
 			return append([]byte{1}, s.source...)

@@ -25,9 +25,11 @@ type Pipeline struct {
 	Memory  *memory.Client
 	// Databases is the number of databases that scripts may select.
 	Databases int64
-	// Propose sends a request to the leader. Perform carries out a side effect of a user's script.
-	Propose func(request []byte) (raft.Reply, error)
+	// Propose sends the leader a request with n units, from a Pending.Number on. Perform carries out a side effect of a user's script.
+	Propose func(request []byte, first uint64, n int) (raft.Reply, error)
 	Perform func(user string, note Note)
+	// Unlogged is given each reply that has needed no log entry, if its unit has a number.
+	Unlogged func(number uint64, reply []byte)
 	// Publishing reports whether the connection has queued PUBLISH commands.
 	Publishing func() bool
 	// Feed confirms logged messages.
@@ -50,6 +52,8 @@ type Pending struct {
 	// newScript is set if the leader is unlikely to have cached one of the scripts.
 	newScript bool
 	size      int
+	// Number is that of a connector's command, or 0. Those of one request are consecutive.
+	Number uint64
 	// Format writes the reply.
 	Format func(w *resp.Buffer, o *Outcome)
 	// Tally is nil unless a transaction has logged PUBLISH commands.
@@ -105,7 +109,7 @@ func (q *Pipeline) Run() {
 	for withSources, most := false, len(units); len(units) > 0; {
 		q.awaitPublishes(units[0])
 		request, n := q.encode(units[:min(most, len(units))], encoded, withSources)
-		reply, err := q.Propose(request)
+		reply, err := q.Propose(request, units[0].Number, n)
 		if err == nil && reply.Code != errs.OK {
 			err = errs.Of(reply.Code)
 		}
@@ -131,7 +135,7 @@ func (q *Pipeline) Run() {
 				q.confirm(reply.Index, sent, large)
 				confirmed = true
 			}
-			q.completeUnit(p, &o, err)
+			q.completeUnit(p, &o, reply.Index != 0, err)
 			units, encoded = units[1:], encoded[p.size:]
 		}
 		if len(q.Replies.Current().B) == 0 { // otherwise Emit does it
@@ -176,7 +180,7 @@ func (q *Pipeline) encode(units []*Pending, encoded []byte, withSources bool) (c
 				more, added = append(more, s), added+len(s.source)
 			}
 		}
-		if n > 0 && size+sources+p.size+added > 2*limits.EntryBytesTarget {
+		if n > 0 && (size+sources+p.size+added > 2*limits.EntryBytesTarget || p.Number > units[0].Number+uint64(n)) {
 			break
 		}
 		sent, size, sources, n = append(sent, more...), size+p.size, sources+added, n+1
@@ -190,7 +194,7 @@ func (q *Pipeline) encode(units []*Pending, encoded []byte, withSources bool) (c
 }
 
 // completeUnit performs the side effects of a finished script or transaction, such as PUBLISH, and formats its reply.
-func (q *Pipeline) completeUnit(p *Pending, o *Outcome, err error) {
+func (q *Pipeline) completeUnit(p *Pending, o *Outcome, logged bool, err error) {
 	w, s := q.Replies.Current(), p.slot
 	if s != nil {
 		w = new(s.Buffer())
@@ -209,7 +213,11 @@ func (q *Pipeline) completeUnit(p *Pending, o *Outcome, err error) {
 		}
 		p.Format(w, o)
 	}
-	if s != nil {
-		s.Set(w.B)
+	if s == nil {
+		return
 	}
+	if !logged && p.Number != 0 {
+		q.Unlogged(p.Number, w.B)
+	}
+	s.Set(w.B)
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/compat/internal/commands/argv"
+	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/codec"
@@ -245,6 +246,19 @@ func readUnitOutcome(r *codec.Reader) Outcome {
 		r.Fail()
 	}
 	return o
+}
+
+// Outcomes decodes a whole response.
+func Outcomes(response []byte) (outcomes []Outcome) {
+	r := codec.Reader{Rest: response}
+	for r.Bool(); len(r.Rest) > 0 && !r.Failed; {
+		o := readUnitOutcome(&r)
+		if r.Failed {
+			o = abortedUnit(render.ErrUnknownOutcome)
+		}
+		outcomes = append(outcomes, o)
+	}
+	return outcomes
 }
 
 // abortedUnit returns the outcome of a script or transaction that ends with an error reply and has written nothing.

@@ -1,0 +1,242 @@
+package connector
+
+import (
+	"bytes"
+	"errors"
+	"net"
+	"os"
+	"time"
+
+	"tercet.dev/tercet/compat/internal/held"
+	"tercet.dev/tercet/compat/internal/link"
+	"tercet.dev/tercet/internal/limits"
+)
+
+const (
+	// refreshAfter is how long a command may wait on one link. The move that follows keeps the connection's record from
+	// expiring. refreshEvery is how often that is checked.
+	refreshAfter = limits.ConnectionRecordLife / 3
+	refreshEvery = refreshAfter / 3
+	// recheckEvery limits the probes that a link's error replies ask for.
+	recheckEvery = 50 * time.Millisecond
+)
+
+var (
+	errMove = errors.New("the link is to be replaced")
+	errDone = errors.New("the connection has ended")
+)
+
+// relay passes a link's replies to the client, and returns why the link must end.
+func (s *session) relay(l *upstream) error {
+	for {
+		if err := s.prepareRead(l); err != nil {
+			return err
+		}
+		err := l.fill()
+		if errors.Is(err, os.ErrDeadlineExceeded) {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		l.heard = time.Now()
+		err = s.takeReplies(l)
+		if s.out.flush() != nil {
+			s.cancel()
+			return errDone
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// prepareRead sets the deadline of the next read, or returns errMove.
+func (s *session) prepareRead(l *upstream) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now, wait := time.Now(), refreshEvery
+	leaving := l.choice.current.Err() != nil && !l.shut && s.state.movable(l.exact)
+	if leaving && !l.leaving {
+		l.heard = now
+	}
+	l.leaving = leaving
+	if s.maySendLocked() { // such as a command behind a login. Sending it here could block the replies.
+		go s.send()
+	}
+	if s.pinned {
+		l.SetReadDeadline(time.Time{})
+		return nil
+	}
+	switch {
+	case l.leaving && s.sent == 0:
+		return errMove
+	case !l.exact || s.sent == 0:
+	case l.leaving: // its commands are blocked, or its node has stalled
+		if wait = s.c.opts.Silence - now.Sub(l.heard); wait <= 0 {
+			return errMove
+		}
+	case now.Sub(l.opened) > refreshAfter && now.Sub(s.queue[0].sentAt) > refreshAfter && now.Sub(l.heard) > refreshEvery:
+		return errMove
+	}
+	l.SetReadDeadline(now.Add(wait))
+	return nil
+}
+
+// wake makes relay look at the link's choice of node.
+func (s *session) wake(l *upstream) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	l.SetReadDeadline(time.Unix(1, 0))
+}
+
+func (s *session) takeReplies(l *upstream) error {
+	for {
+		s.mu.Lock()
+		pinned := s.pinned
+		var r *request
+		if s.sent > 0 {
+			r = s.queue[0]
+		}
+		s.mu.Unlock()
+		if pinned {
+			s.out.write(l.rest())
+			return nil
+		}
+		reply, err := l.next()
+		if reply == nil {
+			return err
+		}
+		if r == nil { // the node says why it closes the link
+			return replyError(bytes.Clone(reply))
+		}
+		if err := s.takeReply(l, r, reply); err != nil {
+			return err
+		}
+	}
+}
+
+func (s *session) takeReply(l *upstream, r *request, reply []byte) error {
+	if note, ok := link.CutNote(reply); ok {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		r.note = bytes.Clone(note)
+		return nil
+	}
+	unavailable := isError(reply) && (link.Refused(reply) || link.Unknown(reply))
+	if unavailable && s.retryElsewhere(l, r, reply) {
+		return errMove
+	}
+	last := r.last
+	if r.reply != nil {
+		last = last || r.name == "exec" && isError(reply) // the transaction is still open
+		reply, unavailable = r.reply, true
+	}
+	s.mu.Lock()
+	before := s.state.bytes
+	s.state.apply(r, reply)
+	s.resizeLocked(s.state.bytes - before)
+	s.dequeueLocked()
+	s.sent--
+	auth, library := s.state.auth, s.state.library
+	s.mu.Unlock()
+	if r.name == "client|setinfo" {
+		s.holds.SetLibrary(library)
+	}
+	if unavailable && r.pop == nil {
+		s.holds.Overloaded() // a worker drops a job that it cannot record
+	}
+	if r.pop != nil {
+		if !isError(reply) {
+			s.c.holds.prove(auth)
+		}
+		r.pop.End(hasElements(reply), link.Unknown(reply))
+		r.pop.Queued(s.out.position + int64(len(reply)))
+	}
+	if s.out.write(reply); last {
+		return errDone
+	}
+	return nil
+}
+
+// retryElsewhere reports whether an error reply is the fault of a node that has just failed, and another can run the
+// command.
+func (s *session) retryElsewhere(l *upstream, r *request, reply []byte) bool {
+	if r.reply != nil || r.kind == unlogged {
+		return false
+	}
+	if time.Since(l.rechecked) > recheckEvery {
+		s.c.cluster.recheck(s.ctx, l.node, l.breaks)
+		l.rechecked = time.Now()
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case l.choice.current.Err() == nil || !s.state.movable(l.exact):
+		return false
+	case r.fenced:
+		return true
+	case link.Refused(reply) && s.sent == 1:
+		r.sentAt = time.Time{}
+		return true
+	}
+	return false
+}
+
+// hasElements reports whether the reply to a pop is neither null, empty nor an error.
+func hasElements(reply []byte) bool {
+	switch reply[0] {
+	case '$':
+		return reply[1] != '-'
+	case '*', '~':
+		return reply[1] != '-' && reply[1] != '0'
+	}
+	return false
+}
+
+// output writes replies to the client, and tells its held pops how far they have got.
+type output struct {
+	client net.Conn
+	holds  *held.Client
+	buf    []byte
+	// position counts the bytes that write has taken, and written those that have left.
+	position, written int64
+	err               error
+}
+
+func (o *output) write(reply []byte) {
+	if o.position += int64(len(reply)); len(o.buf)+len(reply) <= batchBytes {
+		o.buf = append(o.buf, reply...)
+		return
+	}
+	_ = o.flush() // the next one returns the error
+	o.send(reply)
+}
+
+func (o *output) flush() error {
+	if o.send(o.buf); cap(o.buf) > batchBytes/4 {
+		o.buf = nil
+	}
+	o.buf = o.buf[:0]
+	return o.err
+}
+
+func (o *output) send(b []byte) {
+	if len(b) > 1 && o.holds.WantsAck() {
+		o.put(b[:len(b)-1])
+		o.holds.AwaitSent()
+		b = b[len(b)-1:]
+	}
+	o.put(b)
+}
+
+func (o *output) put(b []byte) {
+	if len(b) == 0 || o.err != nil {
+		return
+	}
+	o.written += int64(len(b))
+	o.holds.Writing(o.written)
+	if _, o.err = o.client.Write(b); o.err == nil {
+		o.holds.Written(o.written)
+	}
+}

@@ -1,0 +1,132 @@
+package connector
+
+import (
+	"time"
+
+	"tercet.dev/tercet/compat/internal/commands/render"
+	"tercet.dev/tercet/compat/internal/link"
+)
+
+// batchBytes is the size from which a batch of commands is written, and from which a command is not copied into one.
+const batchBytes = 32 << 10
+
+// send writes the commands that may go now. It blocks while the node does not read, which slows the client down.
+func (s *session) send() {
+	s.sending.Lock()
+	defer s.sending.Unlock()
+	for {
+		s.mu.Lock()
+		l := s.link
+		large := s.fillBatchLocked()
+		shut := l != nil && s.finished && !l.shut && s.sent == len(s.queue)
+		if shut {
+			l.shut = true
+		}
+		s.mu.Unlock()
+		for _, b := range [...][]byte{s.batch, large} {
+			if len(b) == 0 {
+				continue
+			}
+			if _, err := l.Write(b); err != nil {
+				return // relay meets the error too
+			}
+		}
+		if shut { // the node ends a blocking command, replies to the others, and closes
+			_ = l.Conn.(interface{ CloseWrite() error }).CloseWrite()
+		}
+		full := len(s.batch) >= batchBytes || large != nil
+		if cap(s.batch) > batchBytes/4 && !full {
+			s.batch = nil
+		}
+		if !full {
+			return
+		}
+	}
+}
+
+// maySendLocked reports whether the next command may go.
+func (s *session) maySendLocked() bool {
+	switch {
+	case s.link == nil || s.sent == len(s.queue):
+		return false
+	case s.pinned:
+		return true
+	case s.link.leaving:
+		return false
+	case s.sent == 0:
+		return true
+	}
+	return s.queue[s.sent].kind < login && s.queue[0].kind != login
+}
+
+// fillBatchLocked takes commands into the batch. A large one is returned instead, and follows it.
+func (s *session) fillBatchLocked() (large []byte) {
+	s.batch = s.batch[:0]
+	l, now := s.link, time.Time{}
+	for large == nil && len(s.batch) < batchBytes && s.maySendLocked() {
+		r := s.queue[s.sent]
+		if r.kind == pinning && !s.pinned {
+			if s.pinned = true; l.exact {
+				s.batch = link.AppendFrame(s.batch, link.Detach)
+			}
+		}
+		if s.pinned {
+			s.dequeueLocked()
+		} else {
+			if now.IsZero() {
+				now = time.Now()
+			}
+			s.announceLocked(r, now)
+			s.sent++
+		}
+		if len(r.raw) >= batchBytes {
+			large = r.raw
+		} else {
+			s.batch = append(s.batch, r.raw...)
+		}
+	}
+	return large
+}
+
+// announceLocked marks a command as sent, and appends the frames that precede it.
+func (s *session) announceLocked(r *request, now time.Time) {
+	l, head, again := s.link, s.queue[0], r.sent()
+	if !again {
+		r.sentAt, r.since, r.fenced = now, l.node.index.Load(), true
+	}
+	if r.fenced = r.fenced && l.exact; !l.exact {
+		return
+	}
+	if len(s.batch) == 0 {
+		s.batch = link.AppendNext(s.batch, r.number, head.number, head.since)
+	}
+	if again && r == head {
+		s.batch = link.AppendFrame(s.batch, link.Again, uint64(now.Sub(r.sentAt).Milliseconds()), r.note)
+	}
+	if r.pops && r.pop == nil {
+		var err error
+		if r.pop, err = s.holds.Issue(r.sidekiq); err != nil {
+			s.answerLocked(r, render.ErrorText(err))
+			return
+		}
+		s.c.holds.offer(s.state.auth)
+	}
+	if r.pops {
+		s.batch = link.AppendFrame(s.batch, link.Hold, s.c.holder.Name(), r.pop.Ticket())
+	}
+}
+
+func (s *session) answerLocked(r *request, text string) {
+	before := r.size()
+	r.answer(text)
+	s.resizeLocked(r.size() - before)
+}
+
+func (s *session) dequeueLocked() {
+	s.resizeLocked(-s.queue[0].size())
+	if s.queue[0] = nil; len(s.queue) == 1 && cap(s.queue) <= 64 {
+		s.queue = s.queue[:0]
+	} else {
+		s.queue = s.queue[1:]
+	}
+}

@@ -1,0 +1,226 @@
+package connector
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"sync"
+	"time"
+
+	"tercet.dev/tercet/compat/internal/commands/command"
+	"tercet.dev/tercet/compat/internal/held"
+	"tercet.dev/tercet/compat/internal/link"
+	"tercet.dev/tercet/compat/resp"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// A session is one client's connection, which outlives its links to the nodes. It has two goroutines:
+//
+//	client ─► readCommands ─► queue ─► send ─► link
+//	client ◄─ output ◄─ relay, between moves ◄─ link
+//
+// A command stays in the queue until its reply has arrived whole.
+type session struct {
+	c      *Connector
+	client net.Conn
+	holds  *held.Client
+	// ctx ends with the session.
+	ctx    context.Context
+	cancel context.CancelFunc
+	// out belongs to the goroutine of serve.
+	out output
+
+	// sending orders the writes to the link, and guards batch. It is taken before mu.
+	sending sync.Mutex
+	batch   []byte
+
+	mu sync.Mutex
+	// linked is signalled when link is set, or the session ends.
+	linked sync.Cond
+	id     identity
+	state  state
+	// queue has the unanswered commands, of which the first sent have gone through link. link is nil during a move.
+	queue []*request
+	sent  int
+	link  *upstream
+	// reserved is the session's part of Connector.buffered, for the queue and the state.
+	reserved int
+	// pinned is set once a pinning command has been sent. The session then only copies, until its link ends.
+	pinned bool
+	// finished is set once the client sends no more commands.
+	finished bool
+}
+
+// moveBytesMax is how much a session reads ahead while it has no link.
+const moveBytesMax = 8 << 20
+
+func newSession(c *Connector, client net.Conn, id identity) *session {
+	s := &session{c: c, client: client, id: id}
+	s.linked.L = &s.mu
+	s.ctx, s.cancel = context.WithCancel(c.ctx)
+	s.holds = c.holder.NewClient(client, client, func(string) { s.cancel() })
+	s.out = output{client: client, holds: s.holds}
+	return s
+}
+
+// serve runs the session until the client or a node ends it.
+func (s *session) serve() {
+	var reader sync.WaitGroup
+	reader.Go(s.readCommands)
+	defer context.AfterFunc(s.c.accepting, func() { s.client.SetReadDeadline(time.Unix(1, 0)) })()
+	defer context.AfterFunc(s.ctx, s.interrupt)()
+	err := s.run()
+	if err != nil && s.ctx.Err() == nil {
+		s.c.log.Warn("closed a client's connection", "client", s.client.RemoteAddr(), "error", err)
+		s.explain(err)
+	}
+	if s.out.flush() == nil && s.ctx.Err() == nil {
+		s.holds.Closing()
+		s.linger(&reader)
+	}
+	s.cancel()
+	s.interrupt()
+	reader.Wait()
+	s.holds.Closed()
+	s.sending.Lock() // waits for a send in the background
+	defer s.sending.Unlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.c.reserve(-s.reserved); len(s.queue) == 0 {
+		s.c.reuse(s.id)
+	}
+}
+
+// linger lets the client read its last replies. Closing with unread input would reset the connection.
+func (s *session) linger(reader *sync.WaitGroup) {
+	const most = 100 * time.Millisecond
+	s.mu.Lock()
+	finished := s.finished
+	s.finished = true
+	s.linked.Broadcast()
+	s.mu.Unlock()
+	if half, ok := s.client.(interface{ CloseWrite() error }); ok && !finished {
+		_ = half.CloseWrite()
+		s.client.SetReadDeadline(time.Now().Add(most))
+		reader.Wait()
+	}
+}
+
+// interrupt ends every wait of the session's goroutines.
+func (s *session) interrupt() {
+	s.client.Close()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.linked.Broadcast(); s.link != nil {
+		s.link.reset()
+	}
+}
+
+// explain gives the client the cause of a close, unless it would take that for the reply to a command that has been
+// sent.
+func (s *session) explain(cause error) {
+	s.mu.Lock()
+	silent := s.pinned || len(s.queue) > 0 && s.queue[0].sent()
+	s.mu.Unlock()
+	if silent {
+		return
+	}
+	reply, refused := errors.AsType[replyError](cause)
+	if !refused {
+		reply = errorReply("CLUSTERDOWN The cluster is down: " + cause.Error() + ", nothing was done")
+	}
+	s.out.write(reply)
+}
+
+// readCommands queues and sends the client's commands.
+func (s *session) readCommands() {
+	in := resp.NewReader(s.holds, s.c.reserve)
+	defer in.Release()
+	in.SetLimits(resp.Limits{Args: limits.CommandArgumentsMax, Bulk: limits.TransactionBytesMax, Command: limits.TransactionBytesMax})
+	var commands classifier
+	for {
+		args, err := in.Buffer()
+		switch {
+		case args != nil && isForbidden(args[0]):
+			s.c.log.Warn("a client speaks HTTP or sends a connector's frames: closing the connection", "client", s.client.RemoteAddr())
+			s.cancel()
+			return
+		case args != nil:
+			err = s.enqueue(commands.request(args, in.Raw()))
+		case err == nil:
+			s.send()
+			s.awaitRoom()
+			err = in.Fill()
+		}
+		if err != nil {
+			s.finish(err)
+			return
+		}
+	}
+}
+
+// isForbidden recognises frames, and the first words of HTTP requests. A node would close only the link for those.
+func isForbidden(name []byte) bool {
+	return command.Is(name, link.Command) || command.Is(name, "post") || command.Is(name, "host:")
+}
+
+func (s *session) enqueue(r *request) error {
+	if !s.c.reserve(r.size()) {
+		return resp.ErrMemory
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.finished { // the session is closing
+		s.c.reserve(-r.size())
+		return nil
+	}
+	s.appendLocked(r)
+	s.reserved += r.size()
+	return nil
+}
+
+func (s *session) appendLocked(r *request) {
+	r.number, s.queue = s.id.next, append(s.queue, r)
+	s.id.next++
+}
+
+// resizeLocked accounts for a change in the size of the queue or the state, which never grows by much.
+func (s *session) resizeLocked(by int) {
+	s.reserved += by
+	s.c.buffered.Add(int64(by))
+}
+
+func (s *session) awaitRoom() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for s.link == nil && s.reserved > moveBytesMax && !s.finished && s.ctx.Err() == nil {
+		s.linked.Wait()
+	}
+}
+
+// finish follows the error that has ended the client's input. As at a node, the commands before it still run.
+func (s *session) finish(err error) {
+	var text string
+	protocol, violated := errors.AsType[*resp.ProtocolError](err)
+	switch {
+	case violated:
+		text = "ERR " + protocol.Text
+	case errors.Is(err, resp.ErrMemory):
+		text = "OOM " + errMemory.Error()
+	case !errors.Is(err, io.EOF) && !errors.Is(err, os.ErrDeadlineExceeded):
+		s.cancel()
+		return
+	}
+	s.mu.Lock()
+	if text != "" && !s.pinned && !s.finished {
+		r := &request{last: true}
+		r.answer(text)
+		s.appendLocked(r)
+		s.resizeLocked(r.size())
+	}
+	s.finished = true
+	s.mu.Unlock()
+	s.send()
+}
