@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/http"
 	"strconv"
+	"strings"
 	"sync"
 
 	"tercet.dev/tercet/engine/proto"
@@ -154,6 +155,9 @@ func (x *exchange) writeBatch(b *batch, buf *request.Buffer) *errs.Error {
 	}
 	if parseAccept(x.R.Header["Accept"]).batch {
 		head["Content-Type"] = batchType
+		if positions := b.duplicates(); positions != "" {
+			head[wire.HeaderDuplicates] = []string{positions}
+		}
 		buf.B = b.appendFrames(buf.B[:0], sealer)
 	} else {
 		head["Content-Type"] = request.JSONType
@@ -179,7 +183,7 @@ func (b *batch) appendJSON(dst []byte, sealer *proto.Sealer) []byte {
 		if e == nil {
 			dst = append(dst, `{"status":"sent","messageId":"`...)
 			dst = sealer.AppendMessageID(dst, b.ids[sent])
-			dst = append(dst, '"', '}')
+			dst = appendSentEnd(dst, b.ids[sent])
 			sent++
 			continue
 		}
@@ -196,6 +200,22 @@ func (b *batch) appendJSON(dst []byte, sealer *proto.Sealer) []byte {
 		dst = append(dst, '}')
 	}
 	return append(dst, ']', '}')
+}
+
+// duplicates returns the value of wire.HeaderDuplicates. A frame cannot say it, because a head means a failure.
+func (b *batch) duplicates() string {
+	var positions []string
+	ids := b.ids
+	for i, e := range b.failures {
+		if e != nil || b.regional.deferring() {
+			continue
+		}
+		if ids[0].Kind == proto.KindDuplicate {
+			positions = append(positions, strconv.Itoa(i))
+		}
+		ids = ids[1:]
+	}
+	return strings.Join(positions, ",")
 }
 
 // appendFrames appends the results in the compact framing, one frame per message. A stored message has an empty head and its ID as the

@@ -297,6 +297,9 @@ func (m *messageWriter) appendHead(b []byte, d *proto.Delivery, eol string) []by
 	if d.Handoffs > 0 {
 		line(wire.HeaderHandoffCount, strconv.Itoa(int(d.Handoffs)))
 	}
+	if d.Attempt > 0 {
+		line(wire.HeaderAttempt, strconv.FormatUint(uint64(d.Attempt), 10))
+	}
 	if d.Alone {
 		line(wire.HeaderRunAlone, "true")
 	}
@@ -328,6 +331,9 @@ func (m *messageWriter) appendLine(b []byte, d *proto.Delivery) []byte {
 	b = strconv.AppendUint(b, uint64(d.Count), 10)
 	if d.Handoffs > 0 {
 		b = strconv.AppendUint(append(b, `,"handoffCount":`...), uint64(d.Handoffs), 10)
+	}
+	if d.Attempt > 0 {
+		b = strconv.AppendUint(append(b, `,"attempt":`...), uint64(d.Attempt), 10)
 	}
 	b = append(b, `,"timestamp":"`...)
 	b = wire.AppendTime(b, d.PublishedAt)

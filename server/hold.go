@@ -81,7 +81,7 @@ func (x *exchange) writeHeld(reply raft.Reply, sealer *proto.Sealer) {
 	sent := wire.SentHeld{MessageID: sealer.MessageID(id), Hold: wire.Hold{ConsumerGroup: x.hold.group}}
 	switch h := &sent.Hold; {
 	case id.Kind == proto.KindDuplicate:
-		h.Status = "duplicate"
+		h.Status, sent.Duplicate = "duplicate", true
 		if id.OriginalIndex != seal.UnknownOriginal {
 			h.OriginalMessageID = sealer.MessageID(id.Original())
 		}

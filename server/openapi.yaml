@@ -447,6 +447,60 @@ paths:
       responses:
         "200": {$ref: "#/components/responses/ParkedChanged"}
         default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/groups/{group}/cancel:
+    parameters:
+      - {$ref: "#/components/parameters/topic"}
+      - {$ref: "#/components/parameters/group"}
+    post:
+      tags: [messages]
+      operationId: cancelMessages
+      summary: Cancels 1 to 1000 messages in this group.
+      description: Needs the scope admin, or both publish and receive.
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/Cancel"}}}
+      responses:
+        "200": {description: The number of messages cancelled., content: {application/json: {schema: {$ref: "#/components/schemas/Cancelled"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/groups/{group}/messages/{messageId}/cancel:
+    parameters:
+      - {$ref: "#/components/parameters/topic"}
+      - {$ref: "#/components/parameters/group"}
+      - {$ref: "#/components/parameters/messageId"}
+    post:
+      tags: [messages]
+      operationId: cancelMessage
+      summary: Cancels a message in this group, whether it is ready, waiting, leased or a dead letter.
+      description: >-
+        A lease stays until it is settled or ends, and extending it gives the error cancelled. 409 if the message is delayed,
+        acknowledged or lost. Needs the scope admin, or both publish and receive.
+      responses:
+        "204": {description: "The message is cancelled, now or earlier."}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/groups/{group}/messages/{messageId}/retry:
+    parameters:
+      - {$ref: "#/components/parameters/topic"}
+      - {$ref: "#/components/parameters/group"}
+      - {$ref: "#/components/parameters/messageId"}
+    post:
+      tags: [messages]
+      operationId: retryMessage
+      summary: Makes a waiting message or a dead letter ready in this group.
+      description: 409 if the message is delayed, leased or finished. Needs the scope admin, or both publish and receive.
+      responses:
+        "204": {description: The message is ready.}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/messages/{messageId}:
+    parameters: [{$ref: "#/components/parameters/messageId"}]
+    get:
+      tags: [messages]
+      operationId: findMessage
+      summary: One message, from any topic that the token may receive from, with its body and its delivery state in each group.
+      parameters:
+        - {name: verify, in: query, schema: {type: boolean, default: false}, description: As for showMessage.}
+      responses:
+        "200": {$ref: "#/components/responses/Story"}
+        default: {$ref: "#/components/responses/Error"}
   /v1/topics/{topic}/messages:
     parameters: [{$ref: "#/components/parameters/topic"}]
     get:
@@ -459,7 +513,7 @@ paths:
       parameters:
         - {name: from, in: query, schema: {type: integer, format: int64, minimum: 0}, description: The first offset.}
         - {$ref: "#/components/parameters/limit"}
-        - {name: state, in: query, schema: {type: string, enum: [any, delayed, ready, leased, waiting, parked, acknowledged, lost, finished]}, description: "Filter by state. States other than delayed need group."}
+        - {name: state, in: query, schema: {type: string, enum: [any, delayed, ready, leased, waiting, parked, acknowledged, lost, finished, cancelled]}, description: "Filter by state. States other than delayed need group."}
         - {name: group, in: query, schema: {type: string}, description: The group that state refers to.}
         - {name: since, in: query, schema: {type: string, format: date-time}}
         - {name: until, in: query, schema: {type: string, format: date-time}, description: Exclusive upper bound.}
@@ -575,6 +629,7 @@ components:
         health: {type: string, enum: [ok, degraded, electing, no_quorum], description: Whether the cluster can serve. Absent on a gateway.}
         hint: {type: string, description: Cause and remedy unless health is ok.}
         intendedZones: {type: integer, description: How many zones durability all requires.}
+        virtualTime: {type: string, format: date-time, description: "The cluster's date, if its clock is virtual."}
     Zones:
       type: object
       additionalProperties: false
@@ -706,7 +761,7 @@ components:
     Group:
       type: object
       description: "settings are the effective ones. A group with push subscriptions also has ownSettings, which PATCH changes, and subscriptionSettings, whose nonzero values take precedence."
-      required: [topic, name, nextOffset, depth, ready, inflight, returned, parked, delivered, redelivered, acknowledged, lost, settings]
+      required: [topic, name, nextOffset, depth, ready, inflight, returned, parked, delivered, redelivered, acknowledged, cancelled, lost, settings]
       properties:
         topic: {type: string}
         name: {type: string}
@@ -719,6 +774,8 @@ components:
         delivered: {type: integer, format: int64}
         redelivered: {type: integer, format: int64}
         acknowledged: {type: integer, format: int64}
+        cancelled: {type: integer, format: int64, description: "Messages cancelled in the group. They are neither acknowledged nor lost."}
+        retryDue: {type: boolean, description: "True while a message that was delivered before waits only for a consumer, and otherwise absent."}
         lost: {type: integer, format: int64, description: "Messages that left the group unacknowledged."}
         lostByReason:
           type: object
@@ -809,11 +866,13 @@ components:
         deploymentId: {type: string}
         headers: {type: object, additionalProperties: {type: string}}
         bytes: {type: integer, format: int64}
+        visibleAt: {type: string, format: date-time, description: Absent for a dead letter.}
         body: {type: string, contentEncoding: base64}
         deliveries: {type: integer}
         parkedAt: {type: string, format: date-time}
         reason: {type: string, enum: [lease_expired, released, rejected, max_deliveries, expired, skipped, dropped], description: Why the message became a dead letter or was lost. Only a lost one is skipped or dropped.}
         lastError: {type: string, description: "The reason the consumer gave for the last failure, or a default text."}
+        firstError: {type: string, description: "The earliest reason, if that is another."}
     ParkedChange:
       type: object
       additionalProperties: false
@@ -862,6 +921,7 @@ components:
         deploymentId: {type: string}
         headers: {type: object, additionalProperties: {type: string}}
         bytes: {type: integer, format: int64}
+        body: {type: string, contentEncoding: base64, description: "Only from findMessage, and not for a large message."}
         crc32c: {type: string}
         groups: {type: array, items: {$ref: "#/components/schemas/GroupStory"}}
         zones: {type: array, items: {$ref: "#/components/schemas/ZoneCopy"}}
@@ -871,7 +931,7 @@ components:
       required: [group, state, deliveries]
       properties:
         group: {type: string}
-        state: {type: string, enum: [delayed, ready, leased, waiting, parked, acknowledged, lost, finished]}
+        state: {type: string, enum: [delayed, ready, leased, waiting, parked, acknowledged, lost, finished, cancelled]}
         deliveries: {type: integer, description: 0 for an acknowledged message whose last lease is not known any more.}
         consumer: {type: string, description: "The current or last holder: a Valkey consumer's name, or tercet:http."}
         by: {type: string, description: "For recent HTTP deliveries: the token's name, the client's address without tokens, or the subscription's ID. The receive's Tercet-Worker follows in parentheses."}
@@ -881,6 +941,21 @@ components:
         parkedAt: {type: string, format: date-time}
         reason: {type: string, enum: [lease_expired, released, rejected, max_deliveries, expired, skipped, dropped], description: Why the message became a dead letter or was lost. Only a lost one is skipped or dropped.}
         lastError: {type: string}
+        firstError: {type: string, description: "The earliest error, if that is another."}
+        groupPath: {type: string, description: "The group's name, percent-encoded, if it is not UTF-8."}
+    Cancel:
+      type: object
+      required: [messageIds]
+      additionalProperties: false
+      properties:
+        messageIds: {type: array, items: {type: string}, minItems: 1, maxItems: 1000}
+        dryRun: {type: boolean, description: Only count.}
+    Cancelled:
+      type: object
+      required: [count, dryRun]
+      properties:
+        count: {type: integer, description: "Leaves out the messages that are delayed, finished or gone."}
+        dryRun: {type: boolean}
     ZoneCopy:
       type: object
       required: [node, zone, bytes, crc32c, same]
@@ -911,6 +986,7 @@ components:
         deploymentId: {type: string}
         headers: {type: object, additionalProperties: {type: string}}
         bytes: {type: integer, format: int64}
+        visibleAt: {type: string, format: date-time, description: When a delayed message is due.}
         body: {type: string, contentEncoding: base64}
     Tokens:
       type: object

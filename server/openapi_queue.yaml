@@ -87,6 +87,7 @@ paths:
             One result per message, in order; JSON unless Accept names frames. A result frame has an empty head and the
             message ID, or a head with status and code and the error text. That of a deferred message is empty.
           headers:
+            Tercet-Duplicates: {schema: {type: string}, description: "In the compact framing: the positions of the duplicates, from 0 and separated by commas."}
             Tercet-Zones: {$ref: "#/components/headers/Zones"}
             Tercet-Position: {$ref: "#/components/headers/Position"}
             Tercet-Term: {$ref: "#/components/headers/Term"}
@@ -202,6 +203,11 @@ paths:
           in: header
           schema: {type: integer, minimum: 0, maximum: 1, default: 0}
           description: With 1, a release makes a dead letter at once. In a group with park false, it stays a release.
+        - &snooze
+          name: Tercet-Snooze
+          in: header
+          schema: {type: integer, minimum: 0, maximum: 1, default: 0}
+          description: With 1, a release without a reason uses up no delivery, and does not raise the backoff.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/Extend"}}}
@@ -254,7 +260,7 @@ paths:
       operationId: changeVisibilityBatch
       summary: Extends or releases 1 to 100 leases.
       description: Needs the scope receive.
-      parameters: [*reject]
+      parameters: [*reject, *snooze]
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/Leases", required: [visibilityTimeoutSeconds]}}}
@@ -394,12 +400,14 @@ components:
       required: [messageId]
       properties:
         messageId: {type: string}
+        duplicate: {type: boolean, description: "True if an earlier message has the idempotency key, so that this one was not stored. Otherwise absent."}
     SentHeld:
       type: object
       description: The response to a send with Vqs-Hold-Consumer-Group.
       required: [messageId, hold]
       properties:
         messageId: {type: string}
+        duplicate: {type: boolean, description: As in Sent.}
         hold: {$ref: "#/components/schemas/Hold"}
     Hold:
       type: object
@@ -424,6 +432,7 @@ components:
       properties:
         status: {type: string, enum: [sent, deferred, failed]}
         messageId: {anyOf: [{type: string}, {type: "null"}], description: Null for a deferred message.}
+        duplicate: {type: boolean, description: As in Sent.}
         statusCode: {type: integer, description: The status with which a single send would have failed.}
         code: {type: string}
         error: {type: string}
@@ -437,6 +446,7 @@ components:
         receiptHandle: {type: string, description: Identifies this lease.}
         deliveryCount: {type: integer, minimum: 1, description: Counted per group.}
         handoffCount: {type: integer}
+        attempt: {type: integer, description: "After a redrive: the deliveries since, without handoffs."}
         timestamp: {type: string, format: date-time, description: When the message was sent.}
         expiresAt: {type: string, format: date-time}
         contentType: {type: string}
@@ -452,6 +462,7 @@ components:
         Vqs-Receipt-Handle: {type: string}
         Vqs-Delivery-Count: {type: string, pattern: "^[0-9]+$"}
         Vqs-Experimental-Handoff-Count: {type: string, pattern: "^[0-9]+$"}
+        Tercet-Attempt: {type: string, pattern: "^[0-9]+$", description: "After a redrive: the deliveries since, without handoffs."}
         Tercet-Run-Alone:
           type: string
           enum: ["true"]

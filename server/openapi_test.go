@@ -166,7 +166,7 @@ func fmtParameters(doc spec, list any) (out string) {
 var wireDocuments = []any{
 	wire.Error{}, wire.Node{}, wire.Cluster{}, wire.ClusterNode{}, wire.CatchUp{}, wire.Member{}, wire.Zones{}, wire.DeclareLost{}, wire.DeclaredLost{}, wire.Scrubs{}, wire.NodeScrub{}, wire.ScrubPass{}, wire.Repair{}, wire.Advance{}, wire.Topics{}, wire.Topic{}, wire.Groups{}, wire.Group{},
 	wire.Messages{}, wire.BrowsedMessage{}, wire.TopicSettings{}, wire.TopicRetention{}, wire.GroupSettings{}, wire.GroupRates{}, wire.GroupKeys{}, wire.GroupKey{}, wire.Start{}, wire.NewGroup{}, wire.Parked{},
-	wire.ParkedMessage{}, wire.ParkedChange{}, wire.ParkedChanged{}, wire.Move{}, wire.Story{}, wire.GroupStory{}, wire.ZoneCopy{}, wire.Tokens{}, wire.Token{}, wire.TokenLimits{}, wire.NewToken{}, wire.CreatedToken{},
+	wire.ParkedMessage{}, wire.ParkedChange{}, wire.ParkedChanged{}, wire.Cancel{}, wire.Cancelled{}, wire.Move{}, wire.Story{}, wire.GroupStory{}, wire.ZoneCopy{}, wire.Tokens{}, wire.Token{}, wire.TokenLimits{}, wire.NewToken{}, wire.CreatedToken{},
 	wire.Sent{}, wire.SentHeld{}, wire.Hold{}, wire.Batch{}, wire.BatchResult{}, wire.Message{}, wire.Extend{}, wire.Leases{}, wire.Settled{}, wire.SettleFailure{},
 }
 

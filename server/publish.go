@@ -120,8 +120,9 @@ func (x *exchange) writeSent(reply raft.Reply, buf []byte) []byte {
 		x.writeHeld(reply, sealer)
 		return buf
 	}
-	id := sealer.MessageID(reply.Published.ID(0))
-	if w, ok := x.W.(*httpconn.Response); ok && w.Untouched() && reply.Worth == "" {
+	stored := reply.Published.ID(0)
+	id := sealer.MessageID(stored)
+	if w, ok := x.W.(*httpconn.Response); ok && w.Untouched() && reply.Worth == "" && stored.Kind != proto.KindDuplicate {
 		x.s.metrics.published(reply.Zones, int(reply.Published.Count))
 		w.Created(reply.Published.Index, reply.Term, reply.Zones, id, x.RequestID())
 		return buf
@@ -133,9 +134,17 @@ func (x *exchange) writeSent(reply raft.Reply, buf []byte) []byte {
 	x.W.WriteHeader(http.StatusCreated)
 	body := append(buf[:0], `{"messageId":"`...)
 	body = append(body, id...)
-	body = append(body, '"', '}')
+	body = appendSentEnd(body, stored)
 	x.W.Write(body)
 	return body
+}
+
+// appendSentEnd appends what follows the message ID in the JSON result of a publish.
+func appendSentEnd(b []byte, id proto.MessageID) []byte {
+	if id.Kind == proto.KindDuplicate {
+		return append(b, `","duplicate":true}`...)
+	}
+	return append(b, '"', '}')
 }
 
 // publish applies a publish command, counted against the limit on concurrent commands.

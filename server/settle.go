@@ -55,6 +55,9 @@ func (x *exchange) extend() *errs.Error {
 	if e == nil {
 		e = x.readReject(&settle)
 	}
+	if e == nil {
+		e = x.readSnooze(&settle)
+	}
 	var accepted int64
 	if e == nil {
 		accepted, e = x.settle(settle)
@@ -131,6 +134,9 @@ func (x *exchange) extendMany() *errs.Error {
 	s, e := visibilityChange{*seconds, in.Release, in.Reason}.command(x)
 	if e == nil {
 		e = x.readReject(&s)
+	}
+	if e == nil {
+		e = x.readSnooze(&s)
 	}
 	if e != nil {
 		return e

@@ -98,6 +98,7 @@ var (
 	groupDelivered   = prometheus.NewDesc("tercet_group_delivered_total", "Deliveries to the group.", []string{"topic", "group"}, nil)
 	groupRedelivered = prometheus.NewDesc("tercet_group_redelivered_total", "Deliveries to the group that were not the first of their message.", []string{"topic", "group"}, nil)
 	groupAcked       = prometheus.NewDesc("tercet_group_acknowledged_total", "Messages the group acknowledged.", []string{"topic", "group"}, nil)
+	groupCancelled   = prometheus.NewDesc("tercet_group_cancelled_total", "Messages that were cancelled in the group.", []string{"topic", "group"}, nil)
 	groupLost        = prometheus.NewDesc("tercet_group_lost_total", "Messages that left the group without an acknowledgement.", []string{"topic", "group", "reason"}, nil)
 	groupParkedUse   = prometheus.NewDesc("tercet_group_parked_undelivered_ratio", "Share of parkedUndeliveredBytesMax that is used, or needed by the backlog that expires within six hours.", []string{"topic", "group"}, nil)
 	groupOldest      = prometheus.NewDesc("tercet_group_oldest_message_timestamp_seconds", "When the oldest message the group has not acknowledged was published; 0 without any.", []string{"topic", "group"}, nil)
@@ -111,7 +112,7 @@ var (
 // Describe implements prometheus.Collector.
 func (c *topicCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{topicsTruncated, topicPublished, topicBytes, topicOldest, topicDelayed, groupMessages, groupDelivered, groupRedelivered, groupAcked, groupLost, groupParkedUse,
-		groupParkedExpiry, groupOldest, groupCountMax, groupAgeMax} {
+		groupCancelled, groupParkedExpiry, groupOldest, groupCountMax, groupAgeMax} {
 		ch <- d
 	}
 }
@@ -143,6 +144,7 @@ func (c *topicCollector) Collect(ch chan<- prometheus.Metric) {
 		send(groupDelivered, prometheus.CounterValue, float64(g.Delivered), g.Topic, g.Name)
 		send(groupRedelivered, prometheus.CounterValue, float64(g.Redelivered), g.Topic, g.Name)
 		send(groupAcked, prometheus.CounterValue, float64(g.Acknowledged), g.Topic, g.Name)
+		send(groupCancelled, prometheus.CounterValue, float64(g.Lost.Cancelled()), g.Topic, g.Name)
 		// Export zero counts too, because Prometheus's increase() misses the first sample of a new series.
 		for why, n := range g.Lost.All() {
 			send(groupLost, prometheus.CounterValue, float64(n), g.Topic, g.Name, why.String())

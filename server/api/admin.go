@@ -263,28 +263,32 @@ func (c *Client) DeleteGroup(ctx context.Context, topic, group string) error {
 
 // Story returns what became of a message; with verify every node reads it from its own disk.
 func (c *Client) Story(ctx context.Context, topic, id string, verify bool) (wire.Story, error) {
+	return c.story(ctx, adminMessage(topic, id), verify)
+}
+
+func (c *Client) story(ctx context.Context, path string, verify bool) (wire.Story, error) {
 	if verify {
-		return get[wire.Story](ctx, c, adminMessage(topic, id)+"?verify=true")
+		return get[wire.Story](ctx, c, path+"?verify=true")
 	}
-	return call[wire.Story](ctx, c, request{method: http.MethodGet, path: adminMessage(topic, id), copies: true})
+	return call[wire.Story](ctx, c, request{method: http.MethodGet, path: path, copies: true})
 }
 
 // CancelDelayed cancels a delayed message.
 func (c *Client) CancelDelayed(ctx context.Context, topic, id string) error {
-	return c.changeDelayed(ctx, request{method: http.MethodDelete, path: adminMessage(topic, id), copies: true})
+	return c.changeMessage(ctx, request{method: http.MethodDelete, path: adminMessage(topic, id), copies: true})
 }
 
 // MoveDelayed makes a delayed message visible after a delay from now.
 func (c *Client) MoveDelayed(ctx context.Context, topic, id string, delay time.Duration) error {
 	seconds := int64(delay / time.Second)
-	return c.changeDelayed(ctx, request{method: http.MethodPatch, path: adminMessage(topic, id), document: wire.Move{DelaySeconds: &seconds}})
+	return c.changeMessage(ctx, request{method: http.MethodPatch, path: adminMessage(topic, id), document: wire.Move{DelaySeconds: &seconds}})
 }
 
-func (c *Client) changeDelayed(ctx context.Context, q request) error {
+func (c *Client) changeMessage(ctx context.Context, q request) error {
 	q.repeatable, q.stallAfter, q.timeout = true, stallAfter, holdMax+stallAfter
 	res, unknown, err := c.do(ctx, q)
 	if e, ok := errors.AsType[*Error](err); ok && unknown {
-		e.Outcome = errs.Unknown // an earlier attempt may be why the message is no longer delayed
+		e.Outcome = errs.Unknown // an earlier attempt may be why the message is in another state
 	}
 	if err != nil {
 		return err

@@ -57,7 +57,7 @@ func NewBatcher(c *Client, d Durability) *Batcher {
 }
 
 // Send is Client.Send for a message that has an idempotency key.
-func (b *Batcher) Send(ctx context.Context, topic string, m Message) (id string, err error) {
+func (b *Batcher) Send(ctx context.Context, topic string, m Message) (SentMessage, error) {
 	if !m.mayShare() || b.client.patience < 0 || ctx.Err() != nil {
 		return b.sendAlone(ctx, topic, m, false)
 	}
@@ -68,26 +68,26 @@ func (b *Batcher) Send(ctx context.Context, topic string, m Message) (id string,
 	}
 	select {
 	case <-ctx.Done():
-		return "", &Error{Outcome: b.leave(batch, i), Cause: ctx.Err()}
+		return SentMessage{}, &Error{Outcome: b.leave(batch, i), Cause: ctx.Err()}
 	case <-batch.done:
 	}
 	if e := batch.results[i].Err; e != nil {
 		m.Fresh, m.since = m.Fresh && !e.mayHaveArrived(), e.since
 		late := e.since != nil && time.Since(*e.since) >= max(b.client.patience, holdMax)
 		if late && e.unavailable() && len(b.client.neighbours) == 0 {
-			return "", new(*e)
+			return SentMessage{}, new(*e)
 		}
 		return b.sendAlone(ctx, topic, m, e.Outcome == errs.Unknown)
 	}
-	return batch.results[i].ID, nil
+	return batch.results[i], nil
 }
 
-func (b *Batcher) sendAlone(ctx context.Context, topic string, m Message, unknown bool) (string, error) {
-	id, _, err := b.client.Send(ctx, topic, m, b.durability)
+func (b *Batcher) sendAlone(ctx context.Context, topic string, m Message, unknown bool) (SentMessage, error) {
+	id, stored, err := b.client.Send(ctx, topic, m, b.durability)
 	if e, ok := errors.AsType[*Error](err); ok {
 		err = final(e, unknown)
 	}
-	return id, err
+	return SentMessage{ID: id, Duplicate: stored.Duplicate}, err
 }
 
 // join adds a message to its topic's next batch. It returns no batch if the topic is idle: the caller then sends.

@@ -49,6 +49,8 @@ type Stored struct {
 	// Repeated reports that an earlier attempt at the same request may have stored it already. With an idempotency
 	// key it is stored once nevertheless.
 	Repeated bool
+	// Duplicate reports that the message of a Send was not stored, as in SentMessage.
+	Duplicate bool
 	// Warning is the server's text about a message that was stored but will not be delivered, or may not be debounced.
 	Warning string
 }
@@ -122,7 +124,9 @@ func (c *Client) Send(ctx context.Context, topic string, m Message, d Durability
 	if err := decode(res, &sent); err != nil {
 		return "", at, err
 	}
-	return sent.MessageID, storedOf(res.Header), nil
+	at = storedOf(res.Header)
+	at.Duplicate = sent.Duplicate
+	return sent.MessageID, at, nil
 }
 
 func storedOf(h http.Header) (s Stored) {
@@ -137,6 +141,8 @@ func storedOf(h http.Header) (s Stored) {
 type SentMessage struct {
 	// ID is empty without Err if another region has deferred the message.
 	ID string
+	// Duplicate reports that an earlier message has its idempotency key. That may be an earlier attempt at this one.
+	Duplicate bool
 	// Err is set when this message was refused; the others are not affected.
 	Err *Error
 }
@@ -197,6 +203,11 @@ func (c *Client) sendBatch(ctx context.Context, topic string, messages []Message
 	}
 	if len(out) != len(messages) {
 		return nil, at, &Error{Status: res.StatusCode, Outcome: errs.Unknown, Message: fmt.Sprintf("the response has %d results for %d messages", len(out), len(messages))}
+	}
+	for position := range strings.FieldsFuncSeq(res.Header.Get(wire.HeaderDuplicates), func(r rune) bool { return r == ',' }) {
+		if i, err := strconv.Atoi(position); err == nil && i >= 0 && i < len(out) {
+			out[i].Duplicate = true
+		}
 	}
 	return out, at, nil
 }

@@ -135,21 +135,30 @@ type Message struct {
 //
 // Concurrent calls for one topic share requests, and each gets its own result.
 func (c *Client) Publish(ctx context.Context, topic string, m Message) (id string, err error) {
+	r := c.Send(ctx, topic, m)
+	return r.ID, r.Err
+}
+
+// Send is [Client.Publish] with a result that also says whether the message was a duplicate.
+func (c *Client) Send(ctx context.Context, topic string, m Message) Result {
 	prepared, err := m.prepare()
 	if err != nil {
-		return "", err
+		return Result{Err: err}
 	}
-	id, err = c.batcher.Send(ctx, c.topic(topic), prepared)
-	return id, convert(ctx, err)
+	sent, err := c.batcher.Send(ctx, c.topic(topic), prepared)
+	return Result{ID: sent.ID, Duplicate: sent.Duplicate && !prepared.Fresh, Err: convert(ctx, err)}
 }
 
 // MaxBatch is the largest number of messages that [Client.PublishBatch] sends with one request.
 const MaxBatch = limits.BatchMessagesMax
 
-// Result is the result of one message of a batch: its ID as [Client.Publish] returns it, or why it failed.
+// Result is the result of one message: its ID as [Client.Publish] returns it, or why it failed.
 type Result struct {
 	ID  string
 	Err error
+	// Duplicate is set if an earlier message has the same IdempotencyKey, so that this one will not be delivered. After a failover,
+	// that may be the call's own first attempt.
+	Duplicate bool
 }
 
 // PublishBatch stores any number of messages, in order. It returns one result per message, and an error if any message failed: the
@@ -180,7 +189,7 @@ func (c *Client) PublishBatch(ctx context.Context, topic string, messages []Mess
 			case sent[i].Err != nil:
 				results = append(results, Result{Err: convert(ctx, sent[i].Err)})
 			default:
-				results = append(results, Result{ID: sent[i].ID})
+				results = append(results, Result{ID: sent[i].ID, Duplicate: sent[i].Duplicate && !rest[i].Fresh})
 			}
 		}
 		rest = rest[n:]

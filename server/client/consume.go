@@ -36,9 +36,10 @@ func (d *Delivery) DueAt() time.Time {
 }
 
 // Handler processes one message. Returning nil acknowledges it. An error or a panic releases it for redelivery, and the error's
-// text is recorded as the message's last error. See [Final] for an error that no retry can fix.
+// text is recorded as the message's last error. See [Final] for an error that no retry can fix, and [Snooze] for a wait that is no failure.
 //
-// ctx is cancelled when the lease is lost ([ErrLeaseLost]), at the time limit, or when the shutdown timeout has passed.
+// ctx ends when the lease is lost ([ErrLeaseLost]), when the message is cancelled ([ErrCancelled]), at the time limit, or when the
+// shutdown timeout has passed.
 type Handler func(ctx context.Context, d *Delivery) error
 
 // ErrFinal matches the errors that [Final] returns.
@@ -56,7 +57,7 @@ type ConsumeOptions struct {
 	// runs, so it does not limit the handler. The default is 1 minute and the maximum 1 hour.
 	Lease time.Duration
 	// RetryDelay returns how long a message waits for redelivery after its handler failed with err. The default
-	// starts at 1 second and doubles with each attempt, up to 5 minutes.
+	// starts at 1 second and doubles with each attempt, up to 5 minutes, less a random part of up to a quarter.
 	RetryDelay func(d *Delivery, err error) time.Duration
 	// MaxRetryDelay caps the result of RetryDelay. The default is 1 hour. A longer delay is shortened if the
 	// message would expire first.

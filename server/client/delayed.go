@@ -14,16 +14,16 @@ import (
 // Cancel removes a delayed message. It returns false if the message is already due, or gone. The token needs both
 // publish and receive on the topic.
 func (c *Client) Cancel(ctx context.Context, topic, id string) (bool, error) {
-	return changeDelayed(ctx, id, func() error { return c.api.CancelDelayed(ctx, c.topic(topic), id) })
+	return changeMessage(ctx, id, func() error { return c.api.CancelDelayed(ctx, c.topic(topic), id) })
 }
 
 // Reschedule makes a delayed message due at another time, and is otherwise like [Client.Cancel]. A time that has
 // passed means now. The message's expiry does not move.
 func (c *Client) Reschedule(ctx context.Context, topic, id string, at time.Time) (bool, error) {
-	return changeDelayed(ctx, id, func() error { return c.api.MoveDelayed(ctx, c.topic(topic), id, roundUp(max(time.Until(at), 0))) })
+	return changeMessage(ctx, id, func() error { return c.api.MoveDelayed(ctx, c.topic(topic), id, roundUp(max(time.Until(at), 0))) })
 }
 
-func changeDelayed(ctx context.Context, id string, change func() error) (bool, error) {
+func changeMessage(ctx context.Context, id string, change func() error) (bool, error) {
 	if err := checkID(id); err != nil {
 		return false, err
 	}
@@ -32,36 +32,6 @@ func changeDelayed(ctx context.Context, id string, change func() error) (bool, e
 		return false, nil
 	}
 	return err == nil, convert(ctx, err)
-}
-
-// Status is what a consumer group has done with a message.
-type Status struct {
-	// State is delayed, ready, leased, waiting (for a retry), parked (a dead letter), acknowledged, lost or replaced.
-	// It is unknown if the cluster no longer has the message, or cannot tell what the group did with it.
-	State      string
-	Deliveries int
-	LastError  string
-}
-
-// Status returns a message's state in a group.
-func (c *Client) Status(ctx context.Context, topic, id, group string) (Status, error) {
-	if err := checkID(id); err != nil {
-		return Status{}, err
-	}
-	timeline, err := c.api.Story(ctx, c.topic(topic), id, false)
-	if err != nil && !refusedWith(err, errs.MessageNotFound, errs.TopicNotFound) {
-		return Status{}, convert(ctx, err)
-	}
-	s := Status{State: timeline.State}
-	for _, g := range timeline.Groups {
-		if g.Group == group {
-			s = Status{State: g.State, Deliveries: int(g.Deliveries), LastError: g.LastError}
-		}
-	}
-	if !slices.Contains([]string{"delayed", "ready", "leased", "waiting", "parked", "acknowledged", "lost", "replaced"}, s.State) {
-		s.State = "unknown"
-	}
-	return s, nil
 }
 
 // checkID rejects an ID that a proxy could resolve to the topic's own path.

@@ -122,16 +122,53 @@ func seconds(s float64) time.Duration { return time.Duration(s * float64(time.Se
 
 func checkQuorum(f *Facts, report report) string {
 	c := &f.Cluster
-	fix := cmp.Or(c.Hint, "see which nodes are missing with `tercet cluster status`, and start them")
+	fix := cmp.Or(c.Hint, missingFix)
 	switch {
 	case c.Health == "no_quorum":
 		report(Failure, "no quorum: the cluster cannot serve requests", fix)
 	case c.Leader == "":
 		report(Failure, "no leader", fix)
-	case len(c.InSync) < max(c.IntendedZones, 1):
-		report(Failure, fmt.Sprintf("only %d of %d zones are in sync", len(c.InSync), c.IntendedZones), fix)
+	case lacksZone(c) && c.Durability == "all":
+		report(Failure, "messages are refused, because durability all needs every zone", zoneFix)
+	case lacksZone(c):
+		report(Warning, stillAccepted(c), zoneFix)
 	}
 	return fmt.Sprintf("%s leads; zones in sync: %s", c.Leader, strings.Join(c.InSync, ", "))
+}
+
+const (
+	missingFix = "see which nodes are missing with `tercet cluster status`, and start them"
+	zoneFix    = "repair what the check of the nodes reports"
+)
+
+// lacksZone is true also while an idle cluster has yet to remove an unreachable node from the in-sync set.
+func lacksZone(c *wire.Cluster) bool {
+	voters, reachable := countVoters(c)
+	return c.Leader != "" && (len(c.InSync) < max(c.IntendedZones, 1) || reachable < voters)
+}
+
+func countVoters(c *wire.Cluster) (voters, reachable int) {
+	for _, n := range c.Nodes {
+		if n.Role != "nonvoter" {
+			voters++
+			if !n.Unreachable {
+				reachable++
+			}
+		}
+	}
+	return voters, reachable
+}
+
+// stillAccepted says what a cluster that lacks a zone can still do.
+func stillAccepted(c *wire.Cluster) string {
+	voters, reachable := countVoters(c)
+	majority := voters/2 + 1
+	disks := max(min(len(c.InSync), reachable), majority)
+	text := "messages are still accepted, on " + cmp.Or(map[int]string{1: "one disk", 2: "two disks"}[disks], fmt.Sprint(disks, " disks"))
+	if reachable <= majority {
+		text += "; another failure stops the cluster"
+	}
+	return text
 }
 
 func checkNodes(f *Facts, report report) string {
@@ -142,6 +179,9 @@ func checkNodes(f *Facts, report report) string {
 	}
 	checkMemory(f, report)
 	checkNonMembers(f, report)
+	if c := &f.Cluster; lacksZone(c) && !slices.ContainsFunc(f.Nodes, func(n Node) bool { return n.Unreachable }) {
+		report(Failure, fmt.Sprintf("only %d of %d zones are in sync", len(c.InSync), c.IntendedZones), cmp.Or(c.Hint, missingFix))
+	}
 	for _, n := range f.Nodes {
 		switch {
 		case n.Unreachable && n.Divergence != "":

@@ -3,6 +3,7 @@ package doctor
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -75,7 +76,6 @@ func TestDiagnose(t *testing.T) {
 		{change: scrub(wire.NodeScrub{Repairs: []wire.Repair{{At: today, Kind: "payload", File: "pack-000007", Source: "n3"}}}), want: "warn scrub", says: "pack-000007"},
 		{change: scrub(wire.NodeScrub{DamagedPacks: []string{"pack-000007"}}), want: "fail scrub", says: "cluster replace n2"},
 		{change: func(f *Facts) { f.Cluster.Health, f.Cluster.Leader, f.Cluster.Hint = "no_quorum", "", "start n2" }, want: "fail quorum", says: "start n2"},
-		{change: func(f *Facts) { f.Cluster.InSync = []string{"a", "c"} }, want: "fail quorum", says: "2 of 3"},
 		{change: func(f *Facts) { f.Nodes[1].Unreachable, f.Nodes[1].Metrics = true, nil }, want: "fail nodes", says: "cluster replace n2"},
 		{change: func(f *Facts) { f.Nodes[1].Err, f.Nodes[1].Metrics = errors.New("no route"), nil }, want: "warn nodes", says: "no route"},
 		{from: "success_timestamp_seconds 0", want: "warn backup", says: "no backup has succeeded in at least 100 hours",
@@ -136,6 +136,42 @@ func TestDiagnose(t *testing.T) {
 		got := strings.Join(problems, "\n")
 		if len(findings) != len(checks) || len(problems) != min(len(c.want), 1) || !strings.HasPrefix(got, c.want) || !strings.Contains(got, c.says) {
 			t.Errorf("want %q with %q, got %q", c.want, c.says, got)
+		}
+	}
+}
+
+func TestMissingZoneSaysWhatStillWorks(t *testing.T) {
+	const unreachable, behind = "fail nodes: n2 is unreachable", "fail nodes: only 2 of 3 zones are in sync"
+	for _, c := range []struct {
+		down       bool
+		durability string
+		want       []string
+	}{
+		{true, "in-sync", []string{"warn quorum: messages are still accepted, on two disks; another failure stops the cluster", unreachable}},
+		{false, "in-sync", []string{"warn quorum: messages are still accepted, on two disks", behind}},
+		{true, "all", []string{"fail quorum: messages are refused, because durability all needs every zone", unreachable}},
+	} {
+		f := facts(t, "", "")
+		f.Cluster.Durability, f.Nodes[1].Unreachable = c.durability, c.down
+		if c.down { // an idle cluster still lists it as in sync
+			f.Cluster.Hint = "run: tercet cluster replace NODE"
+		} else {
+			f.Cluster.InSync = []string{"a", "c"}
+		}
+		for _, n := range f.Nodes {
+			f.Cluster.Nodes = append(f.Cluster.Nodes, n.ClusterNode)
+		}
+		var got []string
+		for _, p := range Diagnose(f) {
+			if p.Status != OK {
+				got = append(got, fmt.Sprintf("%s %s: %s", p.Status, p.Check, p.Message))
+			}
+			if strings.Contains(p.Fix, "NODE") {
+				t.Errorf("the fix names no node: %s", p.Fix)
+			}
+		}
+		if !slices.Equal(got, c.want) {
+			t.Errorf("got %q, want %q", got, c.want)
 		}
 	}
 }

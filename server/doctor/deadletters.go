@@ -30,7 +30,7 @@ func checkDeadLetters(f *Facts, report report) string {
 		}
 		message := fmt.Sprintf("group %q of topic %q has %s", name, g.Topic, count)
 		if at, err := time.Parse(time.RFC3339, g.ParkedExpiresAt); err == nil {
-			message += fmt.Sprintf("; the first is deleted in %s, at %s", roughly(at.Sub(f.Time)), at.Format(time.RFC3339))
+			message += fmt.Sprintf("; the first is deleted in %s, at %s", roughly(at.Sub(f.date())), at.Format(time.RFC3339))
 		}
 		report(Warning, message, fmt.Sprintf("fix the errors in %s, then run %s, or drop the messages",
 			shell.Code("tercet parked list %s %s", g.Topic, name), shell.Code("tercet parked redrive %s %s --all", g.Topic, name)))

@@ -66,6 +66,9 @@ type Facts struct {
 	GroupsErr, SubscriptionsErr, RegionsErr error
 }
 
+// date is the present for the times of messages, which follow a virtual clock.
+func (f *Facts) date() time.Time { return cmp.Or(f.Cluster.VirtualTime, f.Time) }
+
 // Node is a member with its metrics.
 type Node struct {
 	wire.ClusterNode
@@ -109,7 +112,7 @@ func Gather(ctx context.Context, c *api.Client, stuckAfter time.Duration) (*Fact
 		f.GroupsErr, f.SubscriptionsErr = unreadable, unreadable
 		return f, nil
 	}
-	f.GroupsErr = f.gatherGroups(ctx, c, f.Time.Add(-stuckAfter))
+	f.GroupsErr = f.gatherGroups(ctx, c, f.date().Add(-stuckAfter))
 	if f.GroupsErr == nil {
 		f.gatherUnread(ctx, c, stuckAfter)
 		f.gatherHung(ctx, c, stuckAfter)

@@ -94,7 +94,7 @@ func withTopics(f *Facts, findings []Finding) []Finding {
 		checkLosses(&Facts{Time: f.Time, Cluster: f.Cluster, LossyGroups: f.LossyGroups[i : i+1]}, about(g.Topic, g.Name))
 	}
 	for i, g := range f.ParkedGroups {
-		checkDeadLetters(&Facts{Time: f.Time, ParkedGroups: f.ParkedGroups[i : i+1]}, about(g.Topic, g.Name))
+		checkDeadLetters(&Facts{Time: f.Time, Cluster: f.Cluster, ParkedGroups: f.ParkedGroups[i : i+1]}, about(g.Topic, g.Name))
 	}
 	for i := range findings {
 		if s, ok := subjects[findings[i].Message]; ok {

@@ -48,7 +48,7 @@ func checkLosses(f *Facts, report report) string {
 				"correct the name in its publisher and run "+shell.Code("tercet topic delete %s", g.Topic)+", or start its consumer")
 			continue
 		}
-		if at, err := time.Parse(time.RFC3339, g.LastLostAt); err != nil || f.Time.Sub(at) >= lossWarning {
+		if at, err := time.Parse(time.RFC3339, g.LastLostAt); err != nil || f.date().Sub(at) >= lossWarning {
 			earlier += g.Lost
 			continue
 		}

@@ -129,7 +129,7 @@ func operatorItems(f *Facts) (items []Finding) {
 		add("http", "nothing was published over HTTP since the nodes started; if you use it, run this again afterwards", "production.md")
 	}
 	if !f.knowsAllClocks() {
-		add("clock", "not every node's clock could be read; run this where all nodes are reachable", "time.md")
+		add("clock", "not every node's clock could be read; run this where all nodes are reachable", "operating.md#clocks")
 	}
 	add("alerts", "scrape each node's /metrics, send the alerts to somebody, and collect the logs", "monitoring.md")
 	add("restore", "keep the backups' key elsewhere, and rehearse a restore", "backup.md#rehearse-a-restore")

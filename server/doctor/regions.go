@@ -24,7 +24,7 @@ func checkRegions(f *Facts, report report) string {
 	for _, n := range f.Regions.Neighbours {
 		backlog := fmt.Sprintf("%d messages are deferred for it", n.Deferred)
 		if at, err := time.Parse(time.RFC3339, n.OldestAt); err == nil {
-			backlog += fmt.Sprintf(", the oldest for %v", max(f.Time.Sub(at), 0).Round(time.Second))
+			backlog += fmt.Sprintf(", the oldest for %v", max(f.date().Sub(at), 0).Round(time.Second))
 		}
 		switch {
 		case n.State == wire.NeighbourRejecting:

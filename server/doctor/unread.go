@@ -108,7 +108,7 @@ func (f *Facts) confirmUnread(ctx context.Context, c *api.Client, u *Unread, stu
 		}
 		u.Deployment, u.ExpiresAt = r.DeploymentID, r.ExpiresAt
 		if u.Group == "" {
-			if unread = expiresUnread(r, f.Time, stuckAfter); !unread {
+			if unread = expiresUnread(r, f.date(), stuckAfter); !unread {
 				return false
 			}
 		} else if within(r.AskedSecondsAgo, pollerAbsence) {
@@ -159,7 +159,7 @@ func diagnoseUnread(f *Facts) (findings []Finding) {
 		findings = append(findings, Finding{
 			Check: "topics", Status: Warning, Topic: u.Topic,
 			Message: fmt.Sprintf("nobody reads topic %q%s: it has no group, and the oldest of its messages (%d) expires in %s, at %s",
-				u.Topic, u.caveat(), u.Stored, roughly(u.ExpiresAt.Sub(f.Time)), u.ExpiresAt.Format(time.RFC3339)),
+				u.Topic, u.caveat(), u.Stored, roughly(u.ExpiresAt.Sub(f.date())), u.ExpiresAt.Format(time.RFC3339)),
 			Fix: "start a worker or add a trigger for it, or correct the sender's topic; see " + shell.Code("tercet message list %s", u.Topic),
 		})
 	}

@@ -9,12 +9,13 @@ import (
 	"tercet.dev/tercet/compat/advice"
 )
 
-// diagnoseValkey reports what the clients of the Valkey port have missed. It has no finding if that is nothing.
+// diagnoseValkey reports what the clients of the Valkey port have missed or risk. It has no finding if that is nothing.
 func diagnoseValkey(f *Facts) (findings []Finding) {
 	warn := func(status Status, message, fix string) {
 		findings = append(findings, Finding{Check: "valkey", Status: status, Message: message, Fix: fix})
 	}
 	checkRefusals(f, warn)
+	checkOneNode(f, warn)
 	return findings
 }
 

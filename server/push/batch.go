@@ -273,9 +273,14 @@ func (b *batch) route() bool {
 // keepHeld applies s to some of the batch's leases, and removes the messages whose leases have ended.
 func (b *batch) keepHeld(s proto.Settle, ds []proto.Delivery) {
 	ended := map[proto.Receipt]bool{}
+	var cancelled []proto.Receipt
 	for i, code := range b.settle(s, receiptsOf(ds)) {
 		ended[ds[i].Receipt] = code != errs.OK && code != errs.ExtendPastExpiry
+		if code == errs.Cancelled {
+			cancelled = append(cancelled, ds[i].Receipt)
+		}
 	}
+	b.settle(proto.Settle{Op: proto.TakeBack}, cancelled) // no handler has seen them, so their keys need not wait
 	b.messages = slices.DeleteFunc(slices.Clone(b.messages), func(d proto.Delivery) bool { return ended[d.Receipt] })
 }
 
@@ -315,7 +320,9 @@ func (b *batch) finish(results map[string]result, a outcome) {
 	for i := range b.messages {
 		d := &b.messages[i]
 		r, ok := results[sealer.MessageID(d.ID)]
-		if !ok {
+		if a.snoozed {
+			r = result{delay: a.snooze, snoozed: true}
+		} else if !ok {
 			r = result{delay: max(b.retryDelay(d), a.pause), reason: a.reason, final: a.final}
 		} else if r.delay < 0 {
 			r.delay = b.retryDelay(d)
@@ -331,9 +338,12 @@ func (b *batch) finish(results map[string]result, a outcome) {
 		byResult[r] = append(byResult[r], receipt)
 	}
 	for r, receipts := range byResult {
-		if r.acknowledged {
+		switch {
+		case r.acknowledged:
 			b.acknowledge(receipts)
-		} else {
+		case r.snoozed:
+			b.settle(b.d.snooze(r.delay), receipts)
+		default:
 			b.settle(failure(r.delay, r.reason, r.final), receipts)
 		}
 	}

@@ -8,17 +8,14 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"math"
 	"mime"
 	"net/http"
-	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
 
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/input/latin1"
-	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
@@ -120,16 +117,19 @@ func (b *batch) request(ctx context.Context, now time.Time) (*http.Request, erro
 
 // result is the outcome for one message: acknowledged, or retried after delay. A negative delay stands for the subscription's.
 type result struct {
-	acknowledged bool
-	delay        time.Duration
-	reason       string
-	final        bool
+	acknowledged   bool
+	delay          time.Duration
+	reason         string
+	final, snoozed bool
 }
 
 // classify classifies the response to a batch. The outcome has a failure reason if any message has no result, or if all failed.
 func (b *batch) classify(res *http.Response, err error, now time.Time) (outcome, map[string]result) {
 	if err != nil || res.StatusCode/100 != 2 {
 		return classify(res, err, now), nil
+	}
+	if _, snoozed := parseDelay(res.Header.Get(snoozeHeader)); snoozed {
+		return classify(res, nil, now), nil
 	}
 	defer res.Body.Close()
 	text, err := io.ReadAll(io.LimitReader(res.Body, resultsBytesMax+1))
@@ -153,7 +153,7 @@ func (b *batch) classify(res *http.Response, err error, now time.Time) (outcome,
 		if !ok {
 			a.reason = "the response has no result for the message"
 		}
-		succeeded, failure = succeeded || r.acknowledged, cmp.Or(failure, r.reason)
+		succeeded, failure = succeeded || r.acknowledged || r.snoozed, cmp.Or(failure, r.reason)
 	}
 	if !succeeded {
 		a.reason = cmp.Or(a.reason, failure)
@@ -172,7 +172,7 @@ func parseResults(text []byte) (map[string]result, error) {
 	}
 	results := make(map[string]result, len(document.Results))
 	for _, item := range document.Results {
-		var r struct{ ID, Status, Error, RetryAfterSeconds, Reject scalar }
+		var r struct{ ID, Status, Error, RetryAfterSeconds, Reject, Snooze scalar }
 		if json.Unmarshal(item, &r) != nil {
 			continue
 		}
@@ -183,15 +183,19 @@ func parseResults(text []byte) (map[string]result, error) {
 			}
 			continue
 		}
-		seconds := int64(-1)
-		if asked, err := strconv.ParseFloat(string(r.RetryAfterSeconds), 64); err == nil && !math.IsNaN(asked) {
-			seconds = int64(math.Ceil(min(max(asked, 0), limits.RaisedRetentionMax.Seconds())))
+		delay, asked := parseDelay(string(r.RetryAfterSeconds))
+		if !asked {
+			delay = -time.Second
+		}
+		if r.Status == "retry" && r.Snooze == "true" {
+			results[id] = result{delay: delay, snoozed: true}
+			continue
 		}
 		reason := cmp.Or(clean([]byte(r.Error)), "the endpoint asked for a retry")
 		if r.Status != "retry" {
 			reason = `the status of a result must be "ack" or "retry", not: ` + clean([]byte(r.Status))
 		}
-		results[id] = result{delay: time.Duration(seconds) * time.Second, reason: reason, final: r.Reject == "true"}
+		results[id] = result{delay: delay, reason: reason, final: r.Reject == "true"}
 	}
 	return results, nil
 }

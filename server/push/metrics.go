@@ -19,7 +19,7 @@ type metrics struct {
 }
 
 // kinds are the classes of push responses, as values of the metrics label "answer".
-var kinds = []string{"1xx", "2xx", "3xx", "4xx", "5xx", "429", "timeout", "connection", "blocked"}
+var kinds = []string{"1xx", "2xx", "3xx", "4xx", "5xx", "429", "timeout", "connection", "blocked", "cancelled"}
 
 func newMetrics(reg prometheus.Registerer, d *Dispatcher) (*metrics, error) {
 	m := &metrics{

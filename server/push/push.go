@@ -3,6 +3,7 @@ package push
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -67,6 +68,18 @@ func (p *push) run() {
 		p.d.metrics.observe(a)
 	}
 	pause.Point("push: response")
+	if a.cancelled {
+		// The handler may still be running, so its lease stays.
+		p.ticket.cancel()
+		return
+	}
+	if a.snoozed {
+		p.ticket.finish(a, "")
+		if r, _, ok := p.currentLease(); ok {
+			p.d.settle(p.topic, sub, r, p.d.snooze(a.snooze))
+		}
+		return
+	}
 	p.final = a.final
 	holder := heldByPush
 	if a.noResponse || a.fromProxy {
@@ -195,6 +208,10 @@ func (p *push) handlerRunning() bool { return p.leaseHolder() != heldByPush }
 // leaseEnded reports whether the push is known to have lost its lease.
 func (p *push) leaseEnded() bool {
 	a, err := p.peekLease()
+	if err == nil && leaseCancelled(&a) {
+		p.abandon()
+		return true
+	}
 	return missing(err) || err == nil && (a.Next != p.delivery.Receipt.Epoch || a.Story.Groups[0].State == proto.StateParked)
 }
 
@@ -244,6 +261,7 @@ func (p *push) waitForSlot() bool {
 			p.runner, p.ticket, p.worker = next.runner, next.runner.ep.enter(false), next
 		}
 		if !p.extend() {
+			p.abandon()
 			return false
 		}
 	}
@@ -283,7 +301,11 @@ func (p *push) route() bool {
 	p.delivery.Body = nil
 	p.runner.claiming.RLock()
 	defer p.runner.claiming.RUnlock()
-	return p.settle(proto.Settle{Op: proto.Route})
+	code, err := p.d.change(p.topic, p.runner.sub, p.delivery.Receipt, proto.Settle{Op: proto.Route})
+	if code == errs.Cancelled {
+		p.abandon()
+	}
+	return err == nil && code == errs.OK
 }
 
 // afterFailedLoad gives back messages whose payloads could not be read, without counting a delivery.
@@ -318,6 +340,10 @@ func (p *push) send() outcome {
 	}
 	ctx, cancel := context.WithTimeout(d.life, time.Duration(sub.Timeout)*time.Second)
 	defer cancel()
+	ctx, end := context.WithCancelCause(ctx)
+	defer end(nil)
+	lease := p.leaseQuery()
+	defer time.AfterFunc(cancelCheckInterval, func() { p.closeIfCancelled(ctx, lease, end) }).Stop()
 	sealer := d.sealer.Load()
 	now := time.Now()
 	e := event{sub: sub, url: p.runner.http.url, topic: p.topic, region: d.region, agent: d.agent, id: sealer.MessageID(p.delivery.ID), delivery: &p.delivery, until: p.until, now: now}
@@ -340,6 +366,9 @@ func (p *push) send() outcome {
 	defer d.metrics.inflight.Dec()
 	res, err := p.runner.http.do(req, p.handlerRunning)
 	a := classify(res, err, now)
+	if a.reason != "" && errors.Is(context.Cause(ctx), errCancelled) {
+		a = outcome{kind: "cancelled", cancelled: true}
+	}
 	a.reason, a.handlerError = sub.hideHeaders(a.reason), sub.hideHeaders(a.handlerError)
 	d.metrics.duration.Observe(time.Since(now).Seconds())
 	return a
@@ -362,6 +391,9 @@ func (p *push) watchForStall(ctx context.Context, routing bool) {
 				}
 				p.ticket.handlerStarted() // a handler has settled the message
 				return
+			}
+			if leaseCancelled(&a) {
+				return // closeIfCancelled ends the request
 			}
 			l := a.Story.Groups[0]
 			left = time.Duration(l.LeasedUntil-a.Story.VisibleAt)*time.Millisecond - stallCheckLead

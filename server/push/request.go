@@ -186,10 +186,18 @@ type outcome struct {
 	handlerError string
 	// final is set if the response has wire.HeaderReject.
 	final bool
+	// snoozed is set if the response has snoozeHeader, and snooze is then its value.
+	snoozed bool
+	snooze  time.Duration
+	// cancelled is set if the request was closed because its message was cancelled.
+	cancelled bool
 }
 
 // errorHeader carries a handler's error, percent-encoded. The SDK's own responses do not include it.
 const errorHeader = "Tercet-Error"
+
+// snoozeHeader, on a response, snoozes its message for that many seconds.
+const snoozeHeader = "Tercet-Snooze-Seconds"
 
 // sdkSuccessBody is the SDK's response body when the handler did not fail.
 const sdkSuccessBody = `{"status":"success"}`
@@ -221,6 +229,9 @@ func classify(res *http.Response, err error, now time.Time) outcome {
 		}
 	}
 	a := outcome{kind: strconv.Itoa(res.StatusCode/100) + "xx", tooLarge: res.StatusCode == http.StatusRequestEntityTooLarge}
+	if delay, ok := parseDelay(res.Header.Get(snoozeHeader)); ok {
+		return outcome{kind: a.kind, snoozed: true, snooze: delay}
+	}
 	reported := res.Header.Get(errorHeader)
 	if decoded, err := url.PathUnescape(reported); err == nil {
 		reported = decoded

@@ -1,6 +1,7 @@
 package push
 
 import (
+	"cmp"
 	"hash/crc32"
 	"strconv"
 	"time"
@@ -42,8 +43,10 @@ func (s *target) effectiveIn(g *proto.GroupInfo) settings.Effective {
 // perRequest is how many messages a request may carry.
 func (s *target) perRequest() int { return int(max(s.BatchSize, 1)) }
 
-// attempts counts a message's deliveries without its handoffs.
-func attempts(d *proto.Delivery) uint32 { return d.Count - min(d.Count, uint32(d.Handoffs)) }
+// attempts counts a message's deliveries since its last redrive, without its handoffs.
+func attempts(d *proto.Delivery) uint32 {
+	return cmp.Or(d.Attempt, d.Count-min(d.Count, uint32(d.Handoffs)))
+}
 
 // retryDelay returns the delay after a message's nth attempt has failed. A growing delay is shortened
 // by up to a quarter, depending only on n and seed, so that the retries after an outage spread out.

@@ -28,6 +28,7 @@ const (
 // SentHeld is the response to a publish that asks for its message to be leased to the publisher.
 type SentHeld struct {
 	MessageID string `json:"messageId"`
+	Duplicate bool   `json:"duplicate,omitempty"`
 	Hold      Hold   `json:"hold"`
 }
 

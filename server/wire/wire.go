@@ -113,6 +113,8 @@ type Error struct {
 // Sent is the response to a send.
 type Sent struct {
 	MessageID string `json:"messageId"`
+	// Duplicate is set if an earlier message has the idempotency key, so that this one was not stored.
+	Duplicate bool `json:"duplicate,omitempty"`
 }
 
 // BatchResult is one element of Batch.
@@ -120,6 +122,7 @@ type BatchResult struct {
 	// Status is "sent" or "failed".
 	Status    string `json:"status"`
 	MessageID string `json:"messageId,omitempty"`
+	Duplicate bool   `json:"duplicate,omitempty"`
 	// StatusCode is the HTTP status of a message that failed. It and the fields below are set only if Status is "failed".
 	StatusCode int    `json:"statusCode,omitempty"`
 	Code       string `json:"code,omitempty"`
@@ -170,7 +173,9 @@ type Message struct {
 	ReceiptHandle string `json:"receiptHandle"`
 	DeliveryCount uint32 `json:"deliveryCount"`
 	HandoffCount  uint32 `json:"handoffCount,omitempty"`
-	Timestamp     string `json:"timestamp"`
+	// Attempt is as in HeaderAttempt.
+	Attempt   uint32 `json:"attempt,omitempty"`
+	Timestamp string `json:"timestamp"`
 	// ExpiresAt is omitted if the message never expires.
 	ExpiresAt   string `json:"expiresAt,omitempty"`
 	ContentType string `json:"contentType"`
@@ -208,6 +213,8 @@ type Cluster struct {
 	Hint   string `json:"hint,omitempty"`
 	// IntendedZones is how many zones durability "all" requires.
 	IntendedZones int `json:"intendedZones,omitempty"`
+	// VirtualTime is the cluster's date, if its clock is virtual.
+	VirtualTime time.Time `json:"virtualTime,omitzero"`
 }
 
 // Zones is the body of PUT /v1/cluster/zones.
@@ -338,7 +345,7 @@ type Group struct {
 	Name  string `json:"name"`
 	// NextOffset is the group's cursor: the next offset to read.
 	NextOffset uint64 `json:"nextOffset"`
-	// Depth is the sum of Ready (undelivered), Inflight (leased) and Returned (lease ended without an acknowledgement). Parked counts the
+	// Depth is the sum of Ready (undelivered, or redriven), Inflight (leased) and Returned (lease ended without an acknowledgement). Parked counts the
 	// dead letters.
 	Depth    uint64 `json:"depth"`
 	Ready    uint64 `json:"ready"`
@@ -349,6 +356,8 @@ type Group struct {
 	Delivered    uint64 `json:"delivered"`
 	Redelivered  uint64 `json:"redelivered"`
 	Acknowledged uint64 `json:"acknowledged"`
+	// Cancelled counts the messages that were cancelled in the group. They are neither acknowledged nor lost.
+	Cancelled uint64 `json:"cancelled"`
 	// Lost counts the messages that left the group without an acknowledgement. LastLostAt is the approximate time
 	// of the last loss other than by a purge, seek or drop. It is empty if the leader has seen none since it started.
 	Lost         uint64            `json:"lost"`
@@ -356,6 +365,8 @@ type Group struct {
 	LastLostAt   string            `json:"lastLostAt,omitempty"`
 	// RateLimited is set while messages wait for the group's rate or keyRate.
 	RateLimited bool `json:"rateLimited,omitempty"`
+	// RetryDue is set while a message that was delivered before waits only for a consumer.
+	RetryDue bool `json:"retryDue,omitempty"`
 	// ParkedUndeliveredBytes is the size of the unfinished messages that were parked before their first delivery.
 	ParkedUndeliveredBytes uint64 `json:"parkedUndeliveredBytes,omitempty"`
 	// ParkedUndeliveredPercent is their share of parkedUndeliveredBytesMax, with an estimate of the backlog that expires within six hours.
@@ -458,6 +469,8 @@ type ParkedMessage struct {
 	Reason string `json:"reason,omitempty"`
 	// LastError is the consumer's error text for the last delivery, or a description of Reason if it gave none.
 	LastError string `json:"lastError,omitempty"`
+	// FirstError is the earliest error text, if that is another.
+	FirstError string `json:"firstError,omitempty"`
 }
 
 // ParkedChange is the body of …/parked/redrive and …/parked/drop. It selects the dead letters that match all of its conditions.
@@ -507,6 +520,8 @@ type Story struct {
 	DeploymentID string            `json:"deploymentId,omitempty"`
 	Headers      map[string]string `json:"headers,omitempty"`
 	Bytes        int64             `json:"bytes"`
+	// Body is set only by GET /v1/messages/{id}, and not for a large message. It is base64 on the wire.
+	Body []byte `json:"body,omitempty"`
 	// CRC32C is the checksum of the body, 8 hexadecimal digits.
 	CRC32C string       `json:"crc32c"`
 	Groups []GroupStory `json:"groups"`
@@ -522,7 +537,9 @@ type Story struct {
 // GroupStory is a message's state and delivery history in one group.
 type GroupStory struct {
 	Group string `json:"group"`
-	// State is delayed, ready, leased, waiting, parked, acknowledged, lost or finished (acknowledged or lost).
+	// GroupPath is the percent-encoded name, if that is not UTF-8 and so does not survive in Group.
+	GroupPath string `json:"groupPath,omitempty"`
+	// State is delayed, ready, leased, waiting, parked, acknowledged, cancelled, lost or finished (one of those three).
 	State      string `json:"state"`
 	Deliveries uint32 `json:"deliveries"`
 	// Consumer is the current or last holder: a Valkey consumer's name, or "tercet:http" for any HTTP or push consumer.
@@ -539,6 +556,8 @@ type GroupStory struct {
 	Reason string `json:"reason,omitempty"`
 	// LastError is the error text of the last release. For a dead letter it is as in ParkedMessage.
 	LastError string `json:"lastError,omitempty"`
+	// FirstError is the earliest error text, if that is another.
+	FirstError string `json:"firstError,omitempty"`
 }
 
 // ZoneCopy is one node's copy of a message.
@@ -573,6 +592,8 @@ type BrowsedMessage struct {
 	DeploymentID string            `json:"deploymentId,omitempty"`
 	Headers      map[string]string `json:"headers,omitempty"`
 	Bytes        int64             `json:"bytes"`
+	// VisibleAt is when a delayed message is due.
+	VisibleAt string `json:"visibleAt,omitempty"`
 	// Body is omitted for a large message, or if it was not requested.
 	Body []byte `json:"body,omitempty"`
 }

@@ -3,6 +3,7 @@ package worker
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"time"
 
@@ -15,6 +16,14 @@ import (
 // ErrLeaseLost is the cause of a handler's context when the message's lease could not be renewed.
 var ErrLeaseLost = errors.New("tercet: lease lost")
 
+// ErrCancelled is the cause of a handler's context when its message was cancelled in the group.
+var ErrCancelled = errors.New("tercet: the message was cancelled")
+
+// renewalIntervalMax bounds the time between renewals, by which a worker learns of a cancellation.
+const renewalIntervalMax = 5 * time.Second
+
+func (w *Worker) renewalInterval() time.Duration { return min(w.Lease/3, renewalIntervalMax) }
+
 // process runs the handler while renewing the lease, then acknowledges or releases the message.
 func (r *run) process(handlers context.Context, m *api.Delivery) {
 	detached := context.WithoutCancel(handlers)
@@ -23,33 +32,47 @@ func (r *run) process(handlers context.Context, m *api.Delivery) {
 	stopRenewing := r.keepLease(detached, m, cancel)
 	failure := r.handle(ctx, m)
 	err := stopRenewing()
-	if failure == nil {
+	if failure == nil && !hasCode(err, errs.Cancelled) {
 		r.acks.add(detached, m.Receipt)
 		return
 	}
 	defer r.endLeases(1)
-	if err == nil {
-		r.Log.Warn("tercet: handler failed", "id", m.ID, "attempt", m.Count, "error", failure)
-		var delay time.Duration // if the shutdown cancelled the handler, another consumer can take over at once
-		if handlers.Err() == nil {
-			delay = r.RetryDelay(m, failure)
+	snooze, snoozes := errors.AsType[*api.SnoozeError](failure)
+	switch {
+	case hasCode(err, errs.Cancelled):
+		r.Log.Info("tercet: the message was cancelled", "id", m.ID)
+		_ = r.Client.Release(detached, r.Topic, r.Group, m.Receipt, 0, "") // this frees its key, as the end of its lease would
+		return
+	case err != nil:
+	case snoozes:
+		if err = r.Client.Snooze(detached, r.Topic, r.Group, m.Receipt, snooze.Delay); hasCode(err, errs.Unsupported) {
+			err = r.fail(detached, m, snooze.Delay, fmt.Errorf("%w, which counts as a failure: %w", snooze, err))
 		}
-		reason := failure.Error()
-		reason = strings.ToValidUTF8(reason[:min(len(reason), limits.ReasonBytesMax)], "")
-		err = withinExpiry(m, delay, func(delay time.Duration) error {
-			if !errors.Is(failure, api.ErrFinal) {
-				return r.Client.Release(detached, r.Topic, r.Group, m.Receipt, delay, reason)
-			}
-			rejected, err := r.Client.Reject(detached, r.Topic, r.Group, m.Receipt, delay, reason)
-			if err == nil && !rejected {
-				r.Log.Warn("tercet: "+api.NotRejected, "id", m.ID)
-			}
-			return err
-		})
+	case handlers.Err() != nil: // the shutdown has cancelled the handler, so another consumer can take over at once
+		err = r.fail(detached, m, 0, failure)
+	default:
+		err = r.fail(detached, m, r.RetryDelay(m, failure), failure)
 	}
 	if err != nil {
 		r.Log.Warn("tercet: the message was neither acknowledged nor released and may be delivered again", "id", m.ID, "error", err)
 	}
+}
+
+// fail releases a message for a retry after the delay, or rejects it if the failure is final.
+func (w *Worker) fail(ctx context.Context, m *api.Delivery, delay time.Duration, failure error) error {
+	w.Log.Warn("tercet: handler failed", "id", m.ID, "attempt", m.Count, "error", failure)
+	reason := failure.Error()
+	reason = strings.ToValidUTF8(reason[:min(len(reason), limits.ReasonBytesMax)], "")
+	return withinExpiry(m, delay, func(delay time.Duration) error {
+		if !errors.Is(failure, api.ErrFinal) {
+			return w.Client.Release(ctx, w.Topic, w.Group, m.Receipt, delay, reason)
+		}
+		rejected, err := w.Client.Reject(ctx, w.Topic, w.Group, m.Receipt, delay, reason)
+		if err == nil && !rejected {
+			w.Log.Warn("tercet: "+api.NotRejected, "id", m.ID)
+		}
+		return err
+	})
 }
 
 // awaitTurn renews a message's lease until turn ends, and reports whether its handler may then start with a whole lease.
@@ -78,9 +101,11 @@ func (w *Worker) giveBack(ctx context.Context, m *api.Delivery) {
 func (w *Worker) keepLease(ctx context.Context, m *api.Delivery, lose context.CancelCauseFunc) (stop func() error) {
 	ctx, cancel := context.WithCancel(ctx)
 	expires, lost := time.Now().Add(w.Lease), make(chan error, 1)
-	first := time.AfterFunc(w.Lease/3, func() { // most handlers end before this, and need no goroutine
+	first := time.AfterFunc(w.renewalInterval(), func() { // most handlers end before this, and need no goroutine
 		err := w.renew(ctx, m, expires)
-		if err != nil {
+		if hasCode(err, errs.Cancelled) {
+			lose(ErrCancelled)
+		} else if err != nil {
 			lose(ErrLeaseLost)
 		}
 		lost <- err
@@ -93,9 +118,9 @@ func (w *Worker) keepLease(ctx context.Context, m *api.Delivery, lose context.Ca
 	}
 }
 
-// renew extends a lease now and after each third of it, until ctx ends. It returns an error when the lease is lost.
+// renew extends a lease now and after each renewalInterval, until ctx ends. It returns an error when the lease is lost.
 func (w *Worker) renew(ctx context.Context, m *api.Delivery, expires time.Time) error {
-	for ; ctx.Err() == nil; syncutil.Sleep(ctx, min(w.Lease/3, time.Until(expires))) {
+	for ; ctx.Err() == nil; syncutil.Sleep(ctx, min(w.renewalInterval(), time.Until(expires))) {
 		began := time.Now()
 		attempt, cancel := context.WithDeadline(ctx, expires)
 		err := w.extend(attempt, m)
@@ -134,5 +159,5 @@ func withinExpiry(m *api.Delivery, d time.Duration, change func(time.Duration) e
 // leaseRefused reports whether a node has said that a lease cannot be renewed. A proxy's 404 has no code, and does not say that.
 func leaseRefused(err error) bool {
 	return rejected(err) || hasCode(err, errs.LeaseExpired, errs.NotHolder, errs.NotInFlight, errs.InvalidReceipt,
-		errs.MessageNotFound, errs.GroupNotFound, errs.TopicNotFound)
+		errs.Cancelled, errs.MessageNotFound, errs.GroupNotFound, errs.TopicNotFound)
 }

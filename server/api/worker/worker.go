@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"math/rand/v2"
 	"net/http"
 	"runtime"
 	"slices"
@@ -48,17 +49,23 @@ type Worker struct {
 	ShutdownTimeout time.Duration
 	// Timeout, if set, is a handler's time limit. One that has not returned CancelTimeout later is stuck, and keeps its slot.
 	Timeout, CancelTimeout time.Duration
-	// Handle returns nil to acknowledge the message, or an error to release it. Its context ends with the lease, at the time limit,
-	// or after ShutdownTimeout.
+	// Handle returns nil to acknowledge the message, an *api.SnoozeError to snooze it, or another error to release it. Its context
+	// ends with the lease, when the message is cancelled, at the time limit, or after ShutdownTimeout.
 	Handle     func(context.Context, *api.Delivery) error
 	RetryDelay func(*api.Delivery, error) time.Duration
 	Log        *slog.Logger
 }
 
-// Backoff is the usual retry delay: 1 second, doubling with each failed delivery up to 5 minutes.
+// Backoff is the usual retry delay: 1 second, doubling with each failed delivery up to 5 minutes. It is shortened at random by up
+// to a quarter, so that messages that fail together do not return together. A redrive starts it again.
 func Backoff(m *api.Delivery) time.Duration {
-	handoffs, _ := strconv.Atoi(m.Header.Get(wire.HeaderHandoffCount))
-	return min(time.Second<<min(max(int(m.Count)-handoffs-1, 0), 10), 5*time.Minute)
+	attempt, err := strconv.Atoi(m.Header.Get(wire.HeaderAttempt))
+	if err != nil {
+		handoffs, _ := strconv.Atoi(m.Header.Get(wire.HeaderHandoffCount))
+		attempt = int(m.Count) - handoffs
+	}
+	seconds := min(1<<min(max(attempt-1, 0), 10), 300)
+	return time.Duration(seconds-rand.IntN(seconds/4+1)) * time.Second
 }
 
 // A run is the state of one call of Run.

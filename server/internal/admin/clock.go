@@ -36,6 +36,15 @@ type clock struct {
 	due     []func(context.Context) (time.Duration, bool)
 }
 
+// showCluster handles GET /v1/cluster.
+func (c clock) showCluster(x *request.Context) (any, *errs.Error) {
+	status := clusterStatus(x)
+	if dated, ok := x.Backend.(interface{ WallTime() time.Time }); ok && c.virtual {
+		status.VirtualTime = dated.WallTime().UTC()
+	}
+	return status, nil
+}
+
 // advanceClock handles POST /v1/clock/advance {"seconds","waitSeconds"}.
 func (c clock) advanceClock(x *request.Context) (any, *errs.Error) {
 	if !c.virtual {

@@ -29,8 +29,7 @@ func (c cluster) showNode(x *request.Context) (any, *errs.Error) {
 	}, nil
 }
 
-// showCluster handles GET /v1/cluster.
-func showCluster(x *request.Context) (any, *errs.Error) {
+func clusterStatus(x *request.Context) wire.Cluster {
 	c := clusterOf(x.Backend.Status())
 	if x.Gateway != nil {
 		c.Durability = x.Gateway.Durability()
@@ -41,7 +40,7 @@ func showCluster(x *request.Context) (any, *errs.Error) {
 			c.Nodes[i].LacksRevocation = slices.Contains(pending, n.ID)
 		}
 	}
-	return c, nil
+	return c
 }
 
 func clusterOf(st raft.Status) wire.Cluster {
@@ -79,7 +78,7 @@ func changeCluster(x *request.Context, change func(context.Context) error) (any,
 	if err := change(ctx); err != nil {
 		return nil, errs.From(err)
 	}
-	return showCluster(x)
+	return clusterStatus(x), nil
 }
 
 // addMember handles POST /v1/cluster/members {"id"}.
@@ -123,7 +122,7 @@ func (c cluster) transfer(x *request.Context) (any, *errs.Error) {
 		}
 		syncutil.Sleep(ctx, pollInterval)
 	}
-	return showCluster(x)
+	return clusterStatus(x), nil
 }
 
 const (

@@ -7,14 +7,9 @@ import (
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
-
-// delayedScopes admit a request to changeDelayed, which then requires admin or both of the others. A token with both
-// can already discard a message once it is due, and publish it again with another delay.
-const delayedScopes = auth.Admin | auth.Publish | auth.Receive
 
 // cancelDelayed handles DELETE /v1/topics/{topic}/messages/{messageId}.
 func cancelDelayed(x *request.Context) (any, *errs.Error) {
@@ -35,9 +30,8 @@ func moveDelayed(x *request.Context) (any, *errs.Error) {
 }
 
 func changeDelayed(x *request.Context, change proto.Delayed) (any, *errs.Error) {
-	has := func(scope auth.Access) bool { return x.Principal.Allows(scope, x.Topic) }
-	if allowed := has(auth.Admin) || has(auth.Publish) && has(auth.Receive); !allowed {
-		return nil, errs.New(errs.Forbidden, "the token needs the scope admin, or both publish and receive, for topic %s", x.Topic)
+	if e := mayChangeMessages(x); e != nil {
+		return nil, e
 	}
 	id, _, e := x.ParseMessageID(x.Param("messageId"))
 	if e != nil {
@@ -50,7 +44,9 @@ func changeDelayed(x *request.Context, change proto.Delayed) (any, *errs.Error) 
 		case e == nil:
 		case e.Code == errs.Conflict:
 			e = errs.New(errs.Conflict, "the message is already visible; only delayed messages can be moved or cancelled")
-			e.Hint = "acknowledge it in each group that should skip it"
+			e.Hint = "cancel it in each group that should skip it: `tercet message cancel TOPIC ID --group GROUP`"
+		case e.Code == errs.MessageNotFound:
+			e = notInTopic(e, x.Topic)
 		case e.Code == errs.BadRequest:
 			e = errs.New(errs.BadRequest, "the message would expire before it is visible")
 			e.Hint = "choose a shorter delay"

@@ -8,7 +8,9 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"unicode/utf8"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
@@ -34,7 +36,7 @@ func browseFilter(q url.Values) (f proto.MessageFilter, e *errs.Error) {
 	if text := q.Get("state"); text != "" {
 		state, ok := proto.ParseMessageState(text)
 		if !ok || state == proto.StateReplaced {
-			return f, errs.New(errs.BadRequest, "state must be delayed, ready, leased, waiting, parked or acknowledged")
+			return f, errs.New(errs.BadRequest, "state must be delayed, ready, leased, waiting, parked, acknowledged, cancelled or lost")
 		}
 		f.State = state
 		if state > proto.StateDelayed && q.Get("group") == "" {
@@ -109,7 +111,18 @@ func messageOf(sealer *proto.Sealer, d *proto.Delivery, body bool) wire.BrowsedM
 }
 
 // showTimeline handles GET /v1/topics/{topic}/messages/{messageId}.
-func showTimeline(x *request.Context) (any, *errs.Error) {
+func showTimeline(x *request.Context) (any, *errs.Error) { return serveTimeline(x, x.Topic) }
+
+// findMessage handles GET /v1/messages/{messageId}.
+func findMessage(x *request.Context) (any, *errs.Error) {
+	if e := x.NeedLevel(feature.Level10, "finding a message by its ID alone"); e != nil {
+		return nil, e
+	}
+	return serveTimeline(x, "")
+}
+
+// serveTimeline returns a message's timeline. Without a topic it searches for one, and adds the body.
+func serveTimeline(x *request.Context, topic string) (any, *errs.Error) {
 	id, sealer, e := x.ParseMessageID(x.Param("messageId"))
 	if e != nil {
 		return nil, e
@@ -119,21 +132,31 @@ func showTimeline(x *request.Context) (any, *errs.Error) {
 		return nil, errs.New(errs.BadRequest, "verify must be true or false")
 	}
 	return inSlot(x, func(ctx context.Context) (any, *errs.Error) {
-		query := proto.Query{Kind: proto.QueryStory, Topic: x.Topic, ID: id.Original(), Max: 1}
+		searches := topic == ""
+		if searches {
+			if topic, e = locate(ctx, x, id.Original()); e != nil {
+				return nil, e
+			}
+		}
+		query := proto.Query{Kind: proto.QueryStory, Topic: topic, ID: id.Original(), Max: 1}
 		answer, e := x.Query(ctx, query)
 		if e == nil && answer.Story == nil {
 			e = errs.Of(errs.MessageNotFound)
 		}
 		if e != nil && e.Code == errs.MessageNotFound && id.Kind == proto.KindDuplicate && verify != "true" {
 			// An idempotency key outlasts a message that was cancelled or removed.
-			return wire.Story{MessageID: sealer.MessageID(id), Topic: x.Topic, State: "gone", DuplicateOf: sealer.MessageID(id.Original()), Groups: []wire.GroupStory{}}, nil
+			return wire.Story{MessageID: sealer.MessageID(id), Topic: topic, State: "gone", DuplicateOf: sealer.MessageID(id.Original()), Groups: []wire.GroupStory{}}, nil
 		}
 		if e != nil {
-			return nil, e
+			return nil, notInTopic(e, topic)
 		}
-		out := timelineOf(x.Topic, sealer, answer.Story)
+		out := timelineOf(topic, sealer, answer.Story)
 		if id.Kind == proto.KindDuplicate {
 			out.MessageID, out.DuplicateOf = sealer.MessageID(id), out.MessageID
+		}
+		if searches && answer.Story.Message.Large == nil {
+			out.Body = answer.Story.Message.Body
+			x.ChargeBytes(int64(len(out.Body)))
 		}
 		if verify == "true" {
 			if out.ReplacedBy != "" {
@@ -172,9 +195,13 @@ func timelineOf(topic string, sealer *proto.Sealer, s *proto.Story) wire.Story {
 		if g.State == proto.StateLost {
 			reason = g.Loss.String()
 		}
+		var path string
+		if !utf8.ValidString(g.Group) {
+			path = strings.ReplaceAll(url.QueryEscape(g.Group), "+", "%20")
+		}
 		out.Groups = append(out.Groups, wire.GroupStory{
-			Group: g.Group, State: g.State.String(), Deliveries: g.Count, Consumer: g.Consumer, By: g.By, LeasedAt: request.FormatTime(g.LeasedAt), LeasedUntil: request.FormatTime(g.LeasedUntil), NextAt: request.FormatTime(g.NextAt),
-			ParkedAt: request.FormatTime(g.ParkedAt), Reason: reason, LastError: g.Error,
+			Group: g.Group, GroupPath: path, State: g.State.String(), Deliveries: g.Count, Consumer: g.Consumer, By: g.By, LeasedAt: request.FormatTime(g.LeasedAt), LeasedUntil: request.FormatTime(g.LeasedUntil), NextAt: request.FormatTime(g.NextAt),
+			ParkedAt: request.FormatTime(g.ParkedAt), Reason: reason, LastError: g.Error, FirstError: g.FirstError,
 		})
 	}
 	return out

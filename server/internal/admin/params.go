@@ -4,11 +4,14 @@ import (
 	"bytes"
 	"encoding/base64"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
 
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/internal/request"
 )
 
@@ -60,6 +63,27 @@ func parseTime(name, text string) (ms int64, e *errs.Error) {
 		return 0, errs.New(errs.BadRequest, "%s must be a time such as 2026-11-22T06:00:00Z", name)
 	}
 	return t.UnixMilli(), nil
+}
+
+// parseMessageIDs parses the messageIds of a body. It returns each original message once.
+func parseMessageIDs(x *request.Context, texts []string) (ids []proto.MessageID, e *errs.Error) {
+	if len(texts) > limits.ParkedPerCommandMax {
+		return nil, errs.New(errs.InvalidBody, "messageIds has more than %d entries", limits.ParkedPerCommandMax)
+	}
+	sealer, e := x.Sealer()
+	if e != nil {
+		return nil, e
+	}
+	for _, text := range texts {
+		id, err := sealer.ParseMessageID(text)
+		if err != nil {
+			return nil, errs.New(errs.InvalidBody, "messageIds contains an invalid message ID")
+		}
+		if !slices.Contains(ids, id.Original()) {
+			ids = append(ids, id.Original())
+		}
+	}
+	return ids, nil
 }
 
 // readObject reads a JSON body without decoding it. It returns {} for an empty body.

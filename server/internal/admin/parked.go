@@ -4,7 +4,6 @@ import (
 	"context"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 	"time"
 
@@ -53,6 +52,7 @@ func listParked(x *request.Context) (any, *errs.Error) {
 		x.ChargeBytes(int64(len(p.Delivery.Body)))
 		out.Messages = append(out.Messages, wire.ParkedMessage{
 			BrowsedMessage: messageOf(sealer, &p.Delivery, bodies), Deliveries: p.Delivery.Count, ParkedAt: request.FormatTime(p.ParkedAt), Reason: p.Reason.String(), LastError: p.Error,
+			FirstError: p.FirstError,
 		})
 	}
 	return out, nil
@@ -67,9 +67,6 @@ func (plan RedrivePlanner) redriveParked(x *request.Context) (any, *errs.Error) 
 }
 
 func dropParked(x *request.Context) (any, *errs.Error) { return changeParked(x, proto.Drop, nil) }
-
-// parkedIDsMax limits the message IDs in one redrive or drop.
-const parkedIDsMax = 1000
 
 // parkedChange parses the body of a redrive or drop, and builds its command.
 func parkedChange(x *request.Context, op proto.ParkedOp) (in wire.ParkedChange, c proto.Parked, e *errs.Error) {
@@ -88,21 +85,8 @@ func parkedChange(x *request.Context, op proto.ParkedOp) (in wire.ParkedChange, 
 	if c.Filter.Until, e = parseTime("until", in.Until); e != nil {
 		return in, c, e
 	}
-	if len(in.MessageIDs) > parkedIDsMax {
-		return in, c, errs.New(errs.InvalidBody, "messageIds has more than %d entries", parkedIDsMax)
-	}
-	sealer, e := x.Sealer()
-	if e != nil {
+	if c.Filter.IDs, e = parseMessageIDs(x, in.MessageIDs); e != nil {
 		return in, c, e
-	}
-	for _, text := range in.MessageIDs {
-		id, err := sealer.ParseMessageID(text)
-		if err != nil {
-			return in, c, errs.New(errs.InvalidBody, "messageIds contains an invalid message ID")
-		}
-		if id = id.Original(); !slices.Contains(c.Filter.IDs, id) {
-			c.Filter.IDs = append(c.Filter.IDs, id)
-		}
 	}
 	conditions := len(in.MessageIDs) > 0 || in.Error != "" || in.Since != "" || in.Until != ""
 	switch {

@@ -46,7 +46,7 @@ func Routes(o Options) []Route {
 	cluster, clock, issuer, rates := cluster{o.Members, o.Version}, clock{o.VirtualClock, o.Busy, o.Due}, tokenIssuer{o.OpenValkeyPorts}, new(rates)
 	return []Route{
 		{"GET", "/v1/node", auth.Admin | auth.Monitor, need.Local, cluster.showNode},
-		{"GET", "/v1/cluster", auth.Admin | auth.Monitor, need.Local, showCluster},
+		{"GET", "/v1/cluster", auth.Admin | auth.Monitor, need.Local, clock.showCluster},
 		{"POST", "/v1/cluster/members", auth.Admin, need.Leader, cluster.addMember},
 		{"DELETE", "/v1/cluster/members/{id}", auth.Admin, need.Leader, cluster.removeMember},
 		{"POST", "/v1/cluster/members/{id}/replace", auth.Admin, need.Leader, cluster.replaceMember},
@@ -85,11 +85,15 @@ func Routes(o Options) []Route {
 		{"GET", "/v1/topics/{topic}/groups/{group}/parked", auth.Receive, need.Read, listParked},
 		{"POST", "/v1/topics/{topic}/groups/{group}/parked/redrive", auth.Admin, need.Leader, o.PlanRedrive.redriveParked},
 		{"POST", "/v1/topics/{topic}/groups/{group}/parked/drop", auth.Admin, need.Leader, dropParked},
+		{"POST", "/v1/topics/{topic}/groups/{group}/cancel", messageScopes, need.Leader, cancelJobs},
+		{"POST", "/v1/topics/{topic}/groups/{group}/messages/{messageId}/cancel", messageScopes, need.Leader, cancelJob},
+		{"POST", "/v1/topics/{topic}/groups/{group}/messages/{messageId}/retry", messageScopes, need.Leader, retryJob},
 
+		{"GET", "/v1/messages/{messageId}", auth.Receive | request.SomeTopics, need.Read, findMessage},
 		{"GET", "/v1/topics/{topic}/messages", auth.Receive, need.Read, listMessages},
 		{"GET", "/v1/topics/{topic}/messages/{messageId}", auth.Receive, need.Read, showTimeline},
-		{"PATCH", "/v1/topics/{topic}/messages/{messageId}", delayedScopes, need.Leader, moveDelayed},
-		{"DELETE", "/v1/topics/{topic}/messages/{messageId}", delayedScopes, need.Leader, cancelDelayed},
+		{"PATCH", "/v1/topics/{topic}/messages/{messageId}", messageScopes, need.Leader, moveDelayed},
+		{"DELETE", "/v1/topics/{topic}/messages/{messageId}", messageScopes, need.Leader, cancelDelayed},
 	}
 }
 

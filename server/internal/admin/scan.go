@@ -152,7 +152,11 @@ func (s *scan) searchParts(ctx context.Context, d *proto.Delivery, first uint32)
 
 func (s *scan) add(d *proto.Delivery) {
 	s.x.ChargeBytes(int64(len(d.Body)))
-	s.page.Messages = append(s.page.Messages, messageOf(s.sealer, d, s.bodies))
+	m := messageOf(s.sealer, d, s.bodies)
+	if s.query.Kind == proto.QueryDelayed {
+		m.VisibleAt = request.FormatTime(d.LeaseUntil)
+	}
+	s.page.Messages = append(s.page.Messages, m)
 }
 
 // stopAt makes the next page begin with the given part of d.

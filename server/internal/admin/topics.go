@@ -111,6 +111,7 @@ func groupOf(g *proto.GroupInfo) wire.Group {
 		Returned: g.Unsettled - g.Inflight, Parked: g.Parked, Delivered: g.Delivered, Redelivered: g.Redelivered, Acknowledged: g.Acknowledged,
 		OldestAt: request.FormatTime(g.OldestAt), Settings: groupSettingsOf(&g.Settings),
 		Lost: g.Lost.Total(), LastLostAt: request.FormatTime(g.LostAt), RateLimited: g.RateLimited,
+		Cancelled: g.Lost.Cancelled(), RetryDue: g.RetryDue,
 		ParkedUndeliveredBytes: g.ParkedUndeliveredBytes, ParkedUndeliveredPercent: g.ParkedUndeliveredPercent,
 		ParkedExpiresAt: request.FormatTime(g.ParkedExpiresAt),
 	}

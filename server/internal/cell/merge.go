@@ -54,7 +54,7 @@ func mergeGroups(all, parts []proto.GroupInfo, cell route.Cell) []proto.GroupInf
 		g.Unsettled, g.Inflight, g.Parked = g.Unsettled+p.Unsettled, g.Inflight+p.Inflight, g.Parked+p.Parked
 		desired.AddCounters(g, &p)
 		g.OldestAt, g.AgeMax, g.CountMax = earliest(g.OldestAt, p.OldestAt), max(g.AgeMax, p.AgeMax), max(g.CountMax, p.CountMax)
-		g.RateLimited = g.RateLimited || p.RateLimited
+		g.RateLimited, g.RetryDue = g.RateLimited || p.RateLimited, g.RetryDue || p.RetryDue
 		g.ParkedExpiresAt = earliest(g.ParkedExpiresAt, p.ParkedExpiresAt)
 		g.ParkedUndelivered += p.ParkedUndelivered
 		g.ParkedUndeliveredBytes += p.ParkedUndeliveredBytes

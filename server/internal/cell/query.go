@@ -76,7 +76,7 @@ func (x reader) read(q proto.Query) (proto.Answer, error) {
 		return x.in(documentCell(x.view, q.Table), q)
 	case proto.QueryDue, proto.QueryOverriddenGroups:
 		return x.in(x.view.Self, q)
-	case proto.QueryMessage, proto.QueryStory, proto.QueryVerify:
+	case proto.QueryMessage, proto.QueryStory, proto.QueryVerify, proto.QueryLocate:
 		cell := q.ID.Shard
 		if slices.Contains(x.view.Removed, cell) {
 			return proto.Answer{}, errs.Of(errs.MessageNotFound)

@@ -195,6 +195,8 @@ func (r *Router) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, erro
 		return r.settle(ctx, p)
 	case proto.CmdDelayed:
 		return r.changeDelayed(ctx, p)
+	case proto.CmdJob:
+		return r.changeJobs(ctx, p)
 	case proto.CmdParked:
 		return r.changeParked(ctx, p)
 	case proto.CmdTopicSet, proto.CmdTopicDelete, proto.CmdPurge, proto.CmdGroupSet, proto.CmdGroupDelete:

@@ -64,6 +64,48 @@ func (r *Router) changeDelayed(ctx context.Context, p raft.Proposal) (raft.Reply
 	return r.net.Propose(ctx, cell, with(p, command))
 }
 
+// changeJobs cancels or retries messages in the cells that their IDs name.
+func (r *Router) changeJobs(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
+	command := decode[*proto.Job](p.Command)
+	indexes, targets := make([]int, len(command.IDs)), make([]target, len(command.IDs))
+	for i, id := range command.IDs {
+		indexes[i], targets[i].cell = i, id.Shard
+	}
+	parts := partition(indexes, targets)
+	replies, failures := network.Each(parts, func(part part) (raft.Reply, error) {
+		if slices.Contains(r.net.View().Removed, part.cell) {
+			return raft.Reply{Result: proto.Result{Codes: slices.Repeat([]errs.Code{errs.MessageNotFound}, len(part.indexes))}}, nil
+		}
+		local := *command
+		local.IDs = make([]proto.MessageID, len(part.indexes))
+		for n, i := range part.indexes {
+			local.IDs[n] = network.LocalID(command.IDs[i])
+		}
+		return r.net.Propose(ctx, part.cell, with(p, &local))
+	})
+	if len(parts) == 1 {
+		return replies[0], failures[0]
+	}
+	out := raft.Reply{Result: proto.Result{Codes: make([]errs.Code, len(indexes))}}
+	var failure error
+	changed := false
+	for n, part := range parts {
+		if err := failures[n]; err != nil || replies[n].Code != errs.OK {
+			failure = cmp.Or[error](err, errs.Of(replies[n].Code))
+			changed = changed || errs.From(failure).Outcome() == errs.Unknown
+			continue
+		}
+		changed = true
+		for k, i := range part.indexes {
+			out.Codes[i] = replies[n].Codes[k]
+		}
+	}
+	if failure != nil && changed && !command.DryRun {
+		failure = errs.New(errs.OutcomeUnknown, "only some cells have changed their messages: %s", errs.From(failure).Text())
+	}
+	return out, failure
+}
+
 // changeParked redrives or drops dead letters. With a cursor, each call handles one cell, and Next leads on to the following one.
 func (r *Router) changeParked(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
 	command := decode[*proto.Parked](p.Command)

@@ -24,7 +24,7 @@ func TestBrowser(t *testing.T) {
 	testenv.Integration(t)
 	run := browser(t)
 	dir := t.TempDir()
-	ports := func() string { return strconv.Itoa(harness.FreePorts(t, 3)) }
+	ports := func() string { return strconv.Itoa(harness.FreePorts(t, 4)) }
 	dev := harness.StartProcess(t, filepath.Join(dir, "dev.log"), "", nil, harness.Binary(t), "dev", "-o", "json",
 		"--data", filepath.Join(dir, "data"), "--http-port", ports(), "--peer-port", ports(), "--valkey-port", ports())
 	t.Cleanup(func() {
@@ -44,6 +44,14 @@ func TestBrowser(t *testing.T) {
 		return errors.New(dev.Log())
 	})
 	run("flows.test.js", cluster)
+}
+
+// TestBrowserJob runs browser/job.test.js against one node.
+func TestBrowserJob(t *testing.T) {
+	testenv.Integration(t)
+	run := browser(t)
+	n := harness.Start(t, harness.Options{Nodes: 1}).Nodes[0]
+	run("job.test.js", fmt.Sprintf(`{"nodes":[{"id":"n1","http":%q,"valkey":%q}]}`, n.URL(), n.Valkey))
 }
 
 // TestBrowserRegions runs browser/regions.test.js against a neighbour that has one dead letter for its home region, which is down.

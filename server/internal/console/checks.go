@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -57,6 +58,8 @@ var checkPages = map[string]string{
 
 func linkTo(f finding.Finding) string {
 	switch {
+	case strings.Contains(f.Group, "\uFFFD"): // a binary name does not survive the JSON that the checks read
+		return "#/topics/" + escape(f.Topic)
 	case f.Group != "" && f.Check == "dead-letters":
 		return "#/topics/" + escape(f.Topic) + "/groups/" + escape(f.Group) + "/dead-letters"
 	case f.Group != "":

@@ -75,7 +75,9 @@ func New(o Options) *Console {
 		o.Logger = hclog.NewNullLogger()
 	}
 	c := &Console{node: o.Node, topics: o.Node, cells: o.Cells, log: o.Logger, kill: o.Kill, started: time.Now()}
-	if c.checks.diagnose = o.Diagnose; o.Diagnose == nil && o.FailingSchedules != nil {
+	if o.Diagnose != nil {
+		c.checks.diagnose = c.tracker.withStalled(o.Diagnose)
+	} else if o.FailingSchedules != nil {
 		c.checks.diagnose = diagnoseSchedules(o.FailingSchedules)
 	}
 	if o.Cells != nil {

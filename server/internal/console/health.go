@@ -13,8 +13,10 @@ import (
 
 // The cluster health levels that the console shows.
 const (
-	levelOK       = "ok"
-	levelWarning  = "warning"
+	levelOK      = "ok"
+	levelWarning = "warning"
+	// levelDegraded is for a cluster that serves without one of its nodes.
+	levelDegraded = "degraded"
 	levelCritical = "critical"
 )
 
@@ -71,7 +73,11 @@ func (c *Console) healthFor(p *auth.Principal, serving bool) health {
 	impairsAll := func(f finding.Finding) bool {
 		return f.Status == finding.Failure && slices.Contains([]string{"quorum", "disk", "cells"}, f.Check)
 	}
+	coping := slices.IndexFunc(all, func(f finding.Finding) bool { return f.Check == "quorum" && f.Status == finding.Warning })
+	onlyNodes := !slices.ContainsFunc(all, func(f finding.Finding) bool { return f.Status == finding.Failure && f.Check != "nodes" })
 	switch refusal := c.refusal(); {
+	case worst.Status == finding.Failure && onlyNodes && coping >= 0 && serving:
+		return health{levelDegraded, worst.Message + "; " + all[coping].Message, worst.Fix, worst.Link}
 	case worst.Status == finding.Failure:
 		return health{levelCritical, worst.Message, worst.Fix, worst.Link}
 	case refusal != nil:

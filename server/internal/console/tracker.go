@@ -2,6 +2,7 @@ package console
 
 import (
 	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -29,12 +30,14 @@ const (
 	stateDraining  = "draining"
 	stateSteady    = "steady"
 	stateLimited   = "rate_limited"
-	statePaused    = "paused"
-	stateGrowing   = "growing"
-	stateStalled   = "stalled"
+	// statePartlyPaused is that of a topic with some paused groups, and others that are no worse off.
+	statePartlyPaused = "partly_paused"
+	statePaused       = "paused"
+	stateGrowing      = "growing"
+	stateStalled      = "stalled"
 )
 
-var severity = map[string]int{stateEmpty: 1, stateKeepingUp: 2, stateDraining: 3, stateSteady: 4, stateLimited: 5, statePaused: 6, stateGrowing: 7, stateStalled: 8}
+var severity = map[string]int{stateEmpty: 1, stateKeepingUp: 2, stateDraining: 3, stateSteady: 4, stateLimited: 5, statePartlyPaused: 6, statePaused: 7, stateGrowing: 8, stateStalled: 9}
 
 // figures are the backlog and rate statistics of a group, a topic (the sum of its groups) or several topics.
 type figures struct {
@@ -228,12 +231,15 @@ func groupMark(g *proto.GroupInfo, at time.Time) mark {
 	return mark{at, g.Acknowledged, g.Ready + uint64(g.Unsettled)}
 }
 
+// deliverable reports whether a message waits only for a consumer.
+func deliverable(g *proto.GroupInfo) bool { return g.Ready > 0 || g.RetryDue }
+
 func (t *tracker) remember(s *proto.TopicStats, at time.Time) {
 	t.advance(trendKey{topic: s.Incarnation}, mark{at: at, count: s.Published})
 	for i := range s.Groups {
 		g := &s.Groups[i]
 		trend := t.advance(trendKey{s.Incarnation, g.Incarnation}, groupMark(g, at))
-		if progress := g.Delivered + g.Acknowledged; progress != trend.progress || g.Ready == 0 || s.Paused || g.Settings.Paused || g.RateLimited {
+		if progress := g.Delivered + g.Acknowledged; progress != trend.progress || !deliverable(g) || s.Paused || g.Settings.Paused || g.RateLimited {
 			trend.progress, trend.progressAt = progress, at
 		}
 	}
@@ -270,7 +276,7 @@ func (t *tracker) figuresOf(s *proto.TopicStats, at time.Time, wall int64) topic
 		trend := t.trends[trendKey{s.Incarnation, info.Incarnation}]
 		var growth float64
 		g.AckRate, growth = trend.rates(groupMark(info, at))
-		stalled := trend != nil && info.Ready > 0 && trend.progress == info.Delivered+info.Acknowledged &&
+		stalled := trend != nil && deliverable(info) && trend.progress == info.Delivered+info.Acknowledged &&
 			at.Sub(trend.progressAt) >= stalledAfter+info.Settings.InitialDelay
 		g.State, g.SecondsToDrain = classify(float64(g.backlog()), g.AckRate, growth, s.Paused || g.paused, stalled)
 		if info.RateLimited && (g.State == stateDraining || g.State == stateSteady) {
@@ -280,6 +286,8 @@ func (t *tracker) figuresOf(s *proto.TopicStats, at time.Time, wall int64) topic
 	}
 	if s.Paused {
 		topic.State = statePaused
+	} else if topic.State == statePaused && slices.ContainsFunc(topic.groups, func(g groupFigures) bool { return !g.paused }) {
+		topic.State = statePartlyPaused
 	}
 	return topic
 }

@@ -45,7 +45,7 @@ type trafficSample struct {
 	Busiest     []commandRate `json:"busiest"`
 	// Missing lists the nodes that did not respond.
 	Missing []string `json:"missing"`
-	// used is set if a node has a client, or has counted a command.
+	// used is set if a node has counted a command. A connection alone may be a connector's probe.
 	used bool
 }
 
@@ -82,7 +82,7 @@ func (t *traffic) record(at time.Time, replies []reply[*advice.Activity]) {
 		}
 		counters[r.node.ID] = commandCounters{at, r.value.Calls}
 		sample.Connections += r.value.Connections
-		sample.used = sample.used || r.value.Connections+len(r.value.Calls) > 0
+		sample.used = sample.used || len(r.value.Calls) > 0
 		if before, known := t.counters[r.node.ID]; known {
 			addRates(rates, before, counters[r.node.ID])
 			measured = true

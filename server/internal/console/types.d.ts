@@ -1,6 +1,6 @@
 // The JSON documents that the console reads. The Go types in this package and in server/wire define them.
 
-type GroupState = "no_groups" | "empty" | "keeping_up" | "draining" | "steady" | "rate_limited" | "paused" | "growing" | "stalled";
+type GroupState = "no_groups" | "empty" | "keeping_up" | "draining" | "steady" | "rate_limited" | "partly_paused" | "paused" | "growing" | "stalled";
 
 interface Figures {
   initialDelaySeconds?: number;
@@ -50,6 +50,7 @@ interface StoredGroup {
   ownSettings?: Settings;
   subscriptionSettings?: Settings;
   lostByReason?: Record<string, number>;
+  cancelled?: number;
   rateLimited?: boolean;
 }
 
@@ -146,7 +147,7 @@ interface Status {
   serving: boolean;
   /** Absent in a single cluster. */
   cells?: { self: number; active: number[]; allUp: boolean };
-  health: { level: "ok" | "warning" | "critical"; summary: string; detail: string; link?: string };
+  health: { level: "ok" | "warning" | "degraded" | "critical"; summary: string; detail: string; link?: string };
 }
 
 interface ScheduleSpec {
@@ -246,6 +247,7 @@ interface StoredTopic {
 }
 
 interface Message {
+  visibleAt?: string;
   expiresAt?: string;
   messageId: string;
   offset: number;
@@ -261,6 +263,7 @@ interface DeadLetter extends Message {
   parkedAt: string;
   reason?: string;
   lastError?: string;
+  firstError?: string;
 }
 
 interface MessagePage<T> {
@@ -272,6 +275,7 @@ interface MessagePage<T> {
 
 interface GroupStory {
   group: string;
+  groupPath?: string;
   state: string;
   deliveries: number;
   consumer?: string;
@@ -282,10 +286,12 @@ interface GroupStory {
   parkedAt?: string;
   reason?: string;
   lastError?: string;
+  firstError?: string;
 }
 
 interface Story {
   messageId: string;
+  topic: string;
   state: string;
   duplicateOf?: string;
   replacedBy?: string;
@@ -346,6 +352,7 @@ interface Subscription {
     recentFailed?: number;
     failed: number;
     lastError?: string;
+  firstError?: string;
     lastErrorAt?: string;
     recentErrors?: { error: string; at: string; count: number }[];
     lastPushAt?: string;

@@ -65,7 +65,7 @@ func (x *Context) Authorize(scope auth.Access) *errs.Error {
 	if !leased && notLoaded == nil {
 		x.R = x.tokens.deferCheck(x.R, x.Start, p)
 	}
-	if scope == auth.Receive && x.Needs.Alone() {
+	if scope&^SomeTopics == auth.Receive && x.Needs.Alone() {
 		if e := x.AdmitPayloads(); e != nil {
 			return e
 		}

@@ -26,7 +26,7 @@ func (t *Topic) Retire(version, id uint64, topic *proto.TopicInfo, groups []prot
 		t.Shares = append(t.Shares[max(len(t.Shares)+1-sharesMax, 0):], Share{id, topic.Published, topic.Bytes})
 	}
 	for i := range groups {
-		if part := &groups[i]; part.Delivered+part.Acknowledged+part.Lost.Total() > 0 {
+		if part := &groups[i]; part.Delivered+part.Acknowledged+part.Lost.Total()+part.Lost.Cancelled() > 0 {
 			g, share := t.Group(part.Name), sum(*part)
 			share.Incarnation = id
 			shares := append(g.shares(), share)

@@ -41,7 +41,8 @@ export async function valkey(...commands) {
   const [host, port] = home.valkey.split(":");
   const socket = connect(Number(port), host).on("error", () => {});
   for (const args of commands) {
-    socket.write(`*${args.length}\r\n${args.map((arg) => `$${Buffer.byteLength(arg)}\r\n${arg}\r\n`).join("")}`);
+    const parts = [`*${args.length}\r\n`, ...args.flatMap((arg) => [`$${Buffer.byteLength(arg)}\r\n`, arg, "\r\n"])];
+    socket.write(Buffer.concat(parts.map((part) => Buffer.from(part))));
     await once(socket, "data");
   }
   return socket;

@@ -192,6 +192,7 @@ test("a long name leaves the last column of Topics in view", async () => {
   await open("topics");
   await see(name);
   await screenshot("topics");
+  assert.ok((await page.getByText(name).boundingBox()).width >= 160);
   assert.equal(await page.locator("main .scroll").evaluate((table) => table.scrollWidth - table.clientWidth), 0);
   await api("DELETE", `/v1/topics/${name}`);
 });
@@ -454,7 +455,7 @@ test("errors are grouped without their values, and with their codes", () => {
     ["charge of 5 for ann@example.com", "charge of 1,200.50 for bob.2@example.org"],
     ["HTTP 500 from /orders/1", "HTTP 500 from /orders/123e4567-e89b-abcd-a456-426614174000"],
   ]) assert.equal(new Set(alike.map(pattern)).size, 1, alike.map(pattern).join("\n"));
-  for (const text of ["HTTP 503", "fetch failed: 404", "SMTP 550", "status code 404", "exit status 2", "[Errno 111]", "502 Bad Gateway", "S3Error: denied"]) {
+  for (const text of ["HTTP 503", "HTTP error 503", "http_error: 404", "STATUS CODE 500", "upstream error 502", "fetch failed: 404", "SMTP 550", "status code 404", "exit status 2", "[Errno 111]", "502 Bad Gateway", "S3Error: denied"]) {
     assert.equal(pattern(text), text);
   }
 });
@@ -505,9 +506,11 @@ test("run one delayed message and cancel another", async () => {
   const once = { "Vqs-Delay-Seconds": 3600, "Vqs-Idempotency-Key": "k" };
   const [early, cancelled] = [await send("reminders", "a", { "Vqs-Delay-Seconds": 3600 }), await send("reminders", "b", once)];
   await open(`topics/reminders/messages/${cancelled}`);
+  await see(cancelled); // the previous page has such a button too
   await click("Cancel message");
   await confirm("Cancel message");
   await see(early, region("Delayed"));
+  await see(/, in (59 min|1 h)/, region("Delayed"));
   await screenshot("delayed");
   await click("Run now", region("Delayed"));
   await confirm("Run");
@@ -540,6 +543,7 @@ test("create, run, pause, edit and delete a schedule", async () => {
   await confirm("Create");
   await see(/-01-01 09:00 \+01:00/, region("Next times"));
   await seeMarkupAsText(region("Message"));
+  await see("reports (created by the first tick)", region("Definition"));
 
   await click("Run now");
   await confirm("Run");
@@ -649,6 +653,21 @@ test("charts are there on opening, and pages fit a phone", async () => {
   await page.setViewportSize({ width: 1280, height: 720 });
 });
 
+test("with one node down it says what still works", async (t) => {
+  const { leader } = await api("GET", "/v1/cluster");
+  const down = cluster.nodes.find((node) => node !== home && node.id !== leader);
+  t.after(() => process.kill(down.pid, "SIGCONT"));
+  process.kill(down.pid, "SIGSTOP");
+  const consequence = "messages are still accepted, on two disks; another failure stops the cluster";
+  await open("");
+  await see("Warning", region("Checks").getByRole("row").filter({ hasText: consequence }));
+  await see(`tercet cluster replace ${down.id}`, region("Checks"));
+  assert.equal(await region("Checks").getByText(/\bNODE\b/).count(), 0);
+  await screenshot("node-down");
+  await open("topics");
+  await see(consequence, page.locator("#banner .notice.warn"));
+});
+
 test("without quorum it says what is wrong and still shows the state", async (t) => {
   await api("PUT", "/v1/topics/orders/groups/ledger", { settings: { ordered: true } });
   await open("topics/orders");
@@ -664,7 +683,10 @@ test("without quorum it says what is wrong and still shows the state", async (t)
   await assert.rejects(async () => {
     for (;;) await api("GET", "/v1/topics/orders/messages?stale=true");
   }, /: 503 /);
-  await assert.rejects(api("GET", "/v1/topics/orders/groups/ledger/keys?stale=true"), /: 503 /);
+  await open("topics/orders/groups/ledger");
+  await see("cannot tell whether the token has been revoked", region("Keys"));
+  await see("In flight", page.getByRole("main"));
+  await region("Consumers").waitFor();
   await open("cluster");
   await see("Unreachable", region(`Node ${others[0].id}`));
 });

@@ -34,9 +34,13 @@ export function pauseButton(row) {
 }
 
 /** @param {Row} topic */
+const contents = (topic) =>
+  `a backlog of ${plural(backlog(topic), "message")}, ${plural(topic.delayed, "delayed message")}, ${plural(topic.dead, "dead letter")} and whatever arrives before you confirm`;
+
+/** @param {Row} topic */
 export const purgeButton = (topic) => button("Purge", () => ask({
   title: `Purge ${describe(topic)}?`,
-  content: h("p", {}, `This deletes every message of the topic, for all groups. The backlog is ${plural(backlog(topic), "message")}. It cannot be undone; to stop deliveries only, pause the topic.`),
+  content: h("p", {}, `This deletes every message of the topic, for all groups: ${contents(topic)}. It cannot be undone; to stop deliveries only, pause the topic.`),
   action: "Purge topic",
   danger: true,
   typeToConfirm: confirmation(topic.topic),
@@ -50,8 +54,8 @@ export const purgeButton = (topic) => button("Purge", () => ask({
 export const deleteButton = (row) => button("Delete", () => ask({
   title: `Delete ${describe(row)}?`,
   content: h("p", {}, row.group
-    ? "This deletes the group's position, settings and dead letters. A consumer that receives again creates it anew and gets all retained messages."
-    : `This deletes the topic, its messages and its ${plural(row.groups, "group")}. It cannot be undone.`),
+    ? `This deletes the group's position, settings and ${plural(row.dead, "dead letter")}. A consumer that receives again creates it anew and gets all retained messages.`
+    : `This deletes the topic, its ${plural(row.groups, "group")} and all its messages: ${contents(row)}. It cannot be undone.`),
   action: row.group ? "Delete group" : "Delete topic",
   danger: true,
   typeToConfirm: confirmation(row.group ? groupLabel(row.group) : row.topic),

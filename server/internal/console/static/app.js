@@ -9,7 +9,7 @@ import { time } from "./format.js";
 import { jobsPage } from "./jobs.js";
 import { current } from "./location.js";
 import { loginForm, logOut } from "./login.js";
-import { messagePage } from "./message.js";
+import { findMessagePage, messagePage } from "./message.js";
 import { chooseTopicPage, messagesPage } from "./messages.js";
 import { healthNotice, overviewPage } from "./overview.js";
 import { schedulePage, schedulesPage } from "./schedules.js";
@@ -42,6 +42,7 @@ const routes = [
   { pattern: "topics/*", section: "topics", page: topicPage },
   { pattern: "topics/*/groups/*", section: "topics", page: groupPage },
   { pattern: "messages", section: "messages", page: chooseTopicPage },
+  { pattern: "messages/*", section: "messages", page: findMessagePage, once: true },
   { pattern: "topics/*/messages", section: "messages", page: messagesPage, once: true },
   { pattern: "topics/*/messages/*", section: "messages", page: messagePage },
   { pattern: "dead-letters", section: "dead-letters", page: deadLetterGroupsPage },
@@ -146,7 +147,7 @@ async function load(polling) {
     document.body.className = "";
     drawSidebar(status, route.section);
     const showsHealth = ["", "cells", "cluster"].includes(route.section);
-    patch(byId("banner"), !showsHealth && status.health.level === "critical" && healthNotice(status));
+    patch(byId("banner"), !showsHealth && ["critical", "degraded"].includes(status.health.level) && healthNotice(status));
     if (!(polling && route.once && shown.path === path && shown.loadedAt > 0)) {
       const content = await route.page({ args: route.args, query, status });
       if (mine !== generation) return;

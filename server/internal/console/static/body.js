@@ -9,12 +9,13 @@ export const decode = (base64) => Uint8Array.from(atob(base64), (c) => c.charCod
 
 /**
  * Returns the bytes as text, or undefined if they are binary.
- * @param {Uint8Array} data may end in the middle of a character
+ * @param {Uint8Array} data
+ * @param {number} size of the whole; only data that is cut short may end in the middle of a character
  */
-export function asText(data) {
+export function asText(data, size) {
   if (data.some((byte) => byte < 9 || (byte > 13 && byte < 32))) return undefined;
   try {
-    return new TextDecoder("utf-8", { fatal: true }).decode(data, { stream: true });
+    return new TextDecoder("utf-8", { fatal: true }).decode(data, { stream: data.length < size });
   } catch {
     return undefined;
   }
@@ -78,6 +79,6 @@ export function hexView(data) {
  */
 export function preview({ body, bytes }) {
   if (body === undefined) return h("span", { class: "muted" }, bytes === 0 ? "empty" : "large message");
-  const text = asText(decode(body.slice(0, 200)));
+  const text = asText(decode(body.slice(0, 200)), bytes);
   return text === undefined ? h("span", { class: "muted" }, "binary") : h("code", { class: "preview" }, text);
 }

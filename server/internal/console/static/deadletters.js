@@ -5,7 +5,7 @@ import { preview } from "./body.js";
 import { h } from "./dom.js";
 import { columns, deadLettersLink, nameLink } from "./figures.js";
 import { count, groupLabel, plural, relative } from "./format.js";
-import { withQuery } from "./location.js";
+import { current, withQuery } from "./location.js";
 import { idColumn } from "./messages.js";
 import { continueAt } from "./placement.js";
 import { byCause, causeOf, errorPattern, reasonLabel } from "./reasons.js";
@@ -17,7 +17,7 @@ import { badge, button, card, empty, footer, heading, linkButton, listing, momen
 const sampleStep = 1000;
 const sampleMax = 100_000;
 const causesShownMax = 25;
-/** A sample is kept this long while dead letters only arrive, because reading one makes the node load the messages. */
+/** A sample of sampleStep dead letters is kept this long, and a larger one longer, because reading it makes the node load the messages. */
 const sampleLifeMs = 15_000;
 
 /** @type {(topicPath: string, groupPath: string) => Child} */
@@ -41,8 +41,12 @@ export async function deadLetterGroupsPage(route) {
   ];
 }
 
-/** @type {{path: string, dead: number, at: number, letters: DeadLetter[], next: number | null} | undefined} */
+/** @type {{view: string, text: string, group: GroupDetail, at: number, letters: DeadLetter[], next: number | null} | undefined} */
 let kept;
+
+addEventListener("hashchange", () => {
+  if (kept?.view !== current().path) kept = undefined;
+});
 
 /**
  * Reads a group's oldest dead letters, without bodies. A group can hold millions.
@@ -50,14 +54,19 @@ let kept;
  * @param {GroupDetail} group
  * @param {TopicPart[]} parts
  * @param {number} wanted
+ * @param {string} text that the last error must contain
  */
-async function loadSample(route, group, parts, wanted) {
+async function loadSample(route, group, parts, wanted, text) {
   const path = `v1/${pathOf(group)}/parked`;
-  const fresh = kept?.path === path && (group.dead === kept.dead || (group.dead > kept.dead && (kept.next !== null || Date.now() - kept.at < sampleLifeMs)));
-  const sample = kept && fresh ? { ...kept } : { path, dead: group.dead, at: Date.now(), letters: [], next: continueAt(parts, 0) };
+  const view = `${pathOf(group)}/dead-letters`;
+  // The counts show most changes, but not that one was redriven while another arrived.
+  const fresh = kept?.view === view && kept.text === text && group.lost === kept.group.lost && group.dead >= kept.group.dead &&
+    (group.dead === kept.group.dead || kept.letters.length >= sampleStep) &&
+    Date.now() - kept.at < sampleLifeMs * Math.max(kept.letters.length / sampleStep, 1);
+  const sample = kept && fresh ? { ...kept } : { view, text, group, at: Date.now(), letters: [], next: continueAt(parts, 0) };
   for (let requests = 0; sample.next !== null && sample.letters.length < wanted && requests < wanted / 100; requests++) {
     /** @type {MessagePage<DeadLetter>} */
-    const page = await read(route, path, { from: sample.next, limit: sampleStep, body: false });
+    const page = await read(route, path, { from: sample.next, limit: sampleStep, body: false, error: text });
     sample.letters = sample.letters.concat(page.messages);
     sample.next = page.next ? continueAt(parts, page.next) : null;
   }
@@ -76,8 +85,9 @@ let bodies = new Map();
  * @param {GroupDetail} group
  * @param {DeadLetter[]} sample
  * @param {DeadLetter[]} shown
+ * @param {string} text that selected the sample
  */
-async function loadBodies(route, group, sample, shown) {
+async function loadBodies(route, group, sample, shown, text) {
   const known = new Map([...bodies].filter(([id]) => shown.some((letter) => letter.messageId === id)));
   const deadline = performance.now() + bodiesMs;
   for (const [i, letter] of shown.entries()) {
@@ -85,7 +95,7 @@ async function loadBodies(route, group, sample, shown) {
     const first = sample.indexOf(letter);
     const limit = shown.slice(i).filter((other, k) => sample[first + k] === other).length;
     /** @type {MessagePage<DeadLetter>} */
-    const page = await read(route, `v1/${pathOf(group)}/parked`, { from: letter.offset, limit });
+    const page = await read(route, `v1/${pathOf(group)}/parked`, { from: letter.offset, limit, error: text });
     for (const m of page.messages) known.set(m.messageId, m.body?.slice(0, 200));
   }
   bodies = known;
@@ -95,51 +105,61 @@ async function loadBodies(route, group, sample, shown) {
 /** @param {DeadLetter} letter */
 const causeLabel = (letter) => [badge("bad", reasonLabel(letter.reason)), " ", h("code", {}, errorPattern(letter))];
 
+/** @param {DeadLetter} letter */
+const errors = ({ lastError, firstError }) => [
+  h("code", { class: "preview", title: lastError }, lastError),
+  firstError && h("code", { class: "preview muted", title: firstError }, `First: ${firstError}`),
+];
+
 /** @param {Route} route */
 export async function deadLettersPage(route) {
   const [topicPath = "", groupPath = ""] = route.args;
-  const { detail: { may, parts = [] }, group } = await getGroup(topicPath, groupPath);
+  const { detail: { may, now, parts = [] }, group } = await getGroup(topicPath, groupPath);
   const top = heading("Dead letters", {
     crumbs: [...crumbsOf(group), [groupLabel(group.group), `#/${pathOf(group)}`]],
     note: plural(group.dead, "message"),
-    actions: may.admin && group.dead > 0 && [button("Drop all", () => changeDeadLetters("drop", group), "danger"), button("Redrive all", () => changeDeadLetters("redrive", group), "primary")],
+    actions: may.admin && group.dead > 0 && [button("Drop all", () => changeDeadLetters("drop", group, now), "danger"), button("Redrive all", () => changeDeadLetters("redrive", group, now), "primary")],
   });
   if (group.dead === 0) return [top, h("div", { class: "card" }, noDeadLetters(group.topicPath, group.groupPath))];
   if (!may.receive) return [top, h("div", { class: "card" }, empty("Reasons are hidden", "Reading dead letters needs a token with the scope receive."))];
 
   const wanted = Math.min(Number(route.query.get("sample")) || sampleStep, sampleMax);
-  const { letters, next } = await loadSample(route, group, parts, wanted);
+  const text = route.query.get("error") ?? "";
+  const { letters, next } = await loadSample(route, group, parts, wanted, text);
   const partial = next !== null;
   const causes = byCause(letters);
   const chosen = route.query.get("cause");
   const matching = letters.filter((letter) => chosen === null || causeOf(letter) === chosen);
   const offset = Number(route.query.get("offset"));
   const shown = matching.slice(offset, offset + pageSize);
-  const loaded = await loadBodies(route, group, letters, shown);
-  /** @param {(typeof causes)[number]} c */
-  const causeActions = (c) => {
-    const redrive = () => {
-      // A row that has counted all its messages stands for just those, and not for any that fail later.
-      const counted = new Set(letters.filter((letter) => causeOf(letter) === c.cause).map((letter) => letter.messageId));
-      kept = undefined; // the next row is counted anew, even if the total stays the same
-      changeDeadLetters("redrive", group, {
-        selects: (letter) => (partial || counted.has(letter.messageId)) && causeOf(letter) === c.cause,
-        label: causeLabel(c.first),
-        amount: `${partial ? "at least " : ""}${plural(c.count, "dead letter")}`,
-      });
-    };
-    return h("div", { class: "actions" },
-      linkButton("Preview", c.cause !== chosen && withQuery({ cause: c.cause, offset: null }), "small"),
-      may.admin && button("Redrive", redrive, "small"));
+  const loaded = await loadBodies(route, group, letters, shown, text);
+  /**
+   * @param {(letter: DeadLetter) => boolean} alike
+   * @param {Child} label
+   */
+  const redrive = (alike, label) => {
+    // A selection that is fully counted stands for just those messages, and not for any that fail later.
+    const counted = new Set(letters.filter(alike).map((letter) => letter.messageId));
+    kept = undefined; // the next row is counted anew, even if the total stays the same
+    changeDeadLetters("redrive", group, now, {
+      selects: (letter) => (partial || counted.has(letter.messageId)) && (letter.lastError ?? "").includes(text) && alike(letter),
+      label: [label, text && [" with ", h("code", {}, text), " in the last error"]],
+      amount: `${partial ? "at least " : ""}${plural(counted.size, "dead letter")}`,
+    });
   };
+  /** @param {(typeof causes)[number]} c */
+  const causeActions = (c) => h("div", { class: "actions" },
+    linkButton("Preview", c.cause !== chosen && withQuery({ cause: c.cause, offset: null }), "small"),
+    may.admin && button("Redrive", () => redrive((letter) => causeOf(letter) === c.cause, causeLabel(c.first)), "small"));
   const notes = [
     partial && `Counted in the ${parts.length > 1 ? "first" : "oldest"} ${count(letters.length)} of ${count(group.dead)} dead letters. A redrive covers all that have the reason.`,
     causes.length > causesShownMax && `The ${causesShownMax} most frequent of ${count(causes.length)} reasons.`,
   ].filter(Boolean);
   return [
     top,
-    card("By reason", null,
-      table([
+    card("By reason", [search("Filter by error text", "error"),
+      may.admin && text && letters.length > 0 && button("Redrive matches", () => redrive(() => true, "Those"))],
+      letters.length === 0 ? empty(partial ? "No match so far" : "No dead letter matches", "The filter is case-sensitive.") : table([
         { title: "Reason", class: "wrap", cell: (c) => causeLabel(c.first) },
         { title: "Share", class: "wide", cell: (c) => h("progress", { class: "share", max: letters.length, value: c.count, "aria-label": "Share" }) },
         { title: "Messages", class: "num", cell: (c) => count(c.count) },
@@ -147,17 +167,17 @@ export async function deadLettersPage(route) {
         { title: "", cell: causeActions },
       ], causes.slice(0, causesShownMax)),
       notes.length > 0 && footer(notes.join(" "), partial && wanted < sampleMax && linkButton("Count more", withQuery({ sample: wanted * 10 }), "small"))),
-    card(chosen === null ? "Messages" : "Messages with this reason",
+    letters.length > 0 && card(chosen === null ? "Messages" : "Messages with this reason",
       [chosen !== null && h("a", { href: withQuery({ cause: null, offset: null }) }, "Show all"),
-        h("a", { href: `#/topics/${topicPath}/messages?state=parked&group=${group.groupPath}` }, "Search bodies")],
+        h("a", { href: `#/topics/${topicPath}/messages?state=parked&group=${encodeURIComponent(group.groupPath)}` }, "Search bodies")],
       matching.length === 0 ? empty("No dead letters have this reason") : table([
         idColumn(topicPath),
         { title: "Failed", class: "wide", cell: (letter) => moment(letter.parkedAt) },
         { title: "Expires", class: "wide", cell: (letter) => (letter.expiresAt ? relative(letter.expiresAt) : "never") },
         { title: "Deliveries", class: "num wide", cell: (letter) => (letter.reason === "rejected" ? "–" : count(letter.deliveries)) },
-        { title: "Deployment", cell: (letter) => letter.deploymentId ?? "–" },
-        { title: "Body", class: "grow half", cell: (letter) => (loaded.has(letter.messageId) ? preview({ ...letter, body: loaded.get(letter.messageId) }) : "…") },
-        { title: "Last error", class: "grow half", cell: (letter) => h("code", { class: "preview", title: letter.lastError }, letter.lastError) },
+        { title: "Deployment", class: "wide", cell: (letter) => letter.deploymentId ?? "–" },
+        { title: "Body", class: "grow half wide", cell: (letter) => (loaded.has(letter.messageId) ? preview({ ...letter, body: loaded.get(letter.messageId) }) : "…") },
+        { title: "Last error", class: "grow half", cell: errors },
       ], shown),
       pager(offset, matching.length)),
   ];

@@ -59,6 +59,7 @@ export function ask({ title, content, action, danger, typeToConfirm, plan, submi
     } catch (error) {
       if (dialog.open) patch(problem, errorNotice(error));
       else toast(errorNotice(error));
+      problem.scrollIntoView({ block: "nearest" });
     }
     confirm.disabled = false;
     refresh();

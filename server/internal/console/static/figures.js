@@ -13,6 +13,7 @@ const states = {
   draining: ["info", "Draining"],
   steady: ["muted", "Waiting"],
   rate_limited: ["info", "Rate limited"],
+  partly_paused: ["warn", "Group paused"],
   paused: ["warn", "Paused"],
   growing: ["warn", "Falling behind"],
   stalled: ["bad", "Stalled"],
@@ -73,7 +74,7 @@ export const deadLettersLink = (row) => (row.groupPath ? `#/${pathOf(row)}/dead-
  * @returns {Parameters<typeof import("./ui.js").tiles>[0]}
  */
 export const countTiles = (f) => [
-  { label: "Ready", value: count(f.ready), help: "Visible and not delivered yet, summed over groups" },
+  { label: "Ready", value: count(f.ready), help: "Waiting for a consumer, summed over groups" },
   { label: "Delayed", value: count(f.delayed), help: "Published with a delay that has not passed" },
   { label: "In flight", value: count(f.inflight), help: "Delivered and under a lease" },
   { label: "Retrying", value: count(f.retrying), help: "Released or timed out, and waiting for redelivery" },

@@ -92,6 +92,6 @@ export async function jobsPage(route) {
     heading("Job queues", { note: `${plural(list.total, "queue")}, those with the oldest waiting job first` }),
     totalTiles(list),
     h("div", { class: "stack" }, partialNotice(list)),
-    queuesCard(list, route.status.admin && search("Search queues, or a glob")),
+    queuesCard(list, route.status.admin && search("Search queues, or a glob with *")),
   ];
 }

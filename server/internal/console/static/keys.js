@@ -1,11 +1,11 @@
 // The blocked and the busiest keys of a group that delivers by key.
 
-import { pathOf, read } from "./api.js";
+import { ApiError, pathOf, read } from "./api.js";
 import { h } from "./dom.js";
 import { figure } from "./figures.js";
 import { plural, relative } from "./format.js";
 import { messageLink } from "./location.js";
-import { badge, card, empty, muted, table } from "./ui.js";
+import { badge, card, empty, errorNotice, muted, table } from "./ui.js";
 
 /**
  * @typedef {object} GroupKey
@@ -42,7 +42,15 @@ function cause(k, settings) {
 export async function keyCards(route, group, settings) {
   if (!settings.ordered && !settings.fair && !settings.keyConcurrency && !settings.keyRate) return [];
   /** @type {{total: number, blocked: GroupKey[], busiest: GroupKey[], partial?: boolean}} */
-  const { total, blocked, busiest, partial } = await read(route, `v1/${pathOf(group)}/keys`);
+  let keys;
+  try {
+    keys = await read(route, `v1/${pathOf(group)}/keys`);
+  } catch (error) {
+    // Keys are part of the messages, which a node without a quorum withholds. The group's status is still worth showing.
+    if (error instanceof ApiError && error.status === 503) return [card("Keys", null, errorNotice(error))];
+    throw error;
+  }
+  const { total, blocked, busiest, partial } = keys;
   const extent = partial ? `Sampled from about ${plural(total, "key")}` : plural(total, "key");
   /** @type {Column<GroupKey>[]} */
   const shared = [

@@ -6,13 +6,13 @@ import { asText, decode, hexView, isJSON, jsonView } from "./body.js";
 import { h } from "./dom.js";
 import { nameLink } from "./figures.js";
 import { bytes, count, groupLabel, plural } from "./format.js";
-import { withQuery } from "./location.js";
+import { jobButtons } from "./job.js";
+import { messageLink, withQuery } from "./location.js";
 import { stateLabels } from "./messages.js";
 import { cellOf, offsetInCell } from "./placement.js";
 import { reasonLabel } from "./reasons.js";
-import { redriveMessage } from "./redrive.js";
 import { crumbsOf, receiveCommand } from "./topics.js";
-import { badge, button, card, empty, facts, footer, heading, moment, notice, table, tabs } from "./ui.js";
+import { badge, card, empty, facts, footer, heading, moment, notice, table, tabs } from "./ui.js";
 
 /** @type {Record<string, Tone>} */
 const tones = { ready: "info", delayed: "muted", leased: "info", waiting: "warn", parked: "bad", acknowledged: "good", lost: "bad" };
@@ -37,7 +37,7 @@ async function loadBody(path) {
  * @param {string} [title]
  */
 export function bodyCard(data, size, wanted, title = "Body") {
-  const text = asText(data);
+  const text = asText(data, size);
   const views = text === undefined ? ["Hex", "Text"] : isJSON(text) ? ["JSON", "Text", "Hex"] : ["Text", "Hex"];
   const view = views.find((name) => name.toLowerCase() === wanted) ?? views[0];
   const content = view === "Hex" ? hexView(data) : view === "JSON" ? jsonView(text ?? "") : new TextDecoder().decode(data);
@@ -62,6 +62,7 @@ function timeline(story, g) {
   return h("ol", { class: "timeline" },
     step("muted", "Published", story.publishedAt),
     g.state === "delayed" ? step("future", "Becomes visible", story.visibleAt) : wasDelayed && step("muted", "Became visible", story.visibleAt),
+    g.firstError && step("warn", "First error", undefined, g.firstError),
     g.deliveries > 1 && !rejected && step("warn", `${count(g.deliveries - 1)} earlier ${g.deliveries === 2 ? "delivery" : "deliveries"} not acknowledged`, undefined, failed || g.state === "parked" ? undefined : g.lastError),
     g.deliveries > 0 && step("info", `Delivered${consumer ? ` to ${consumer}` : ""}`, g.leasedAt),
     g.state === "leased" && step("future", "Lease ends", g.leasedUntil),
@@ -69,11 +70,23 @@ function timeline(story, g) {
     (g.state === "waiting" || g.state === "ready") && step("future", g.nextAt ? "Next delivery" : "Waiting for a consumer", g.nextAt),
     g.state === "parked" && step("bad", `Dead letter: ${reasonLabel(g.reason).toLowerCase()}`, g.parkedAt, g.lastError),
     g.state === "lost" && step("bad", "Lost", g.leasedUntil, g.reason),
-    g.state === "finished" && step("muted", "Skipped, acknowledged or lost"),
+    g.state === "cancelled" && step("muted", "Cancelled"),
+    g.state === "finished" && step("muted", "Skipped, acknowledged, cancelled or lost"),
     g.state === "acknowledged" && step("good", g.deliveries > 0 ? "Acknowledged" : "Acknowledged or skipped", g.leasedUntil));
 }
 
 const groupsShownMax = 100;
+
+/**
+ * Leads from an ID to the page of its message, in whichever topic.
+ * @param {Route} route
+ */
+export async function findMessagePage(route) {
+  /** @type {Story} */
+  const { topic, messageId } = await get(`v1/messages/${route.args[0]}`);
+  location.replace(messageLink(encodeURIComponent(topic), messageId));
+  return null;
+}
 
 /** @param {Route} route */
 export async function messagePage(route) {
@@ -99,11 +112,11 @@ export async function messagePage(route) {
   const headers = Object.entries(story.headers ?? {});
   /** @param {GroupStory} g */
   const groupSection = (g) => {
-    const groupPath = encodeURIComponent(g.group);
+    const groupPath = g.groupPath ?? encodeURIComponent(g.group);
     return h("section", { class: "story", "aria-label": `Group ${groupLabel(g.group)}` },
       h("div", { class: "bar" },
         h("div", { class: "title" }, nameLink(groupLabel(g.group), `#/topics/${topicPath}/groups/${groupPath}`), badge(tones[g.state] ?? "muted", stateLabels[g.state] ?? g.state)),
-        g.state === "parked" && may.admin && button("Redrive", () => redriveMessage({ ...topic, group: g.group, groupPath }, story.messageId), "small")),
+        may.admin && jobButtons({ ...topic, group: g.group, groupPath }, story.messageId, g.state)),
       timeline(story, g));
   };
   return [

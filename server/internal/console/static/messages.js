@@ -5,7 +5,7 @@ import { get, getGroup, pathOf, read } from "./api.js";
 import { preview } from "./body.js";
 import { h } from "./dom.js";
 import { columns, figure, nameLink } from "./figures.js";
-import { bytes, count, groupLabel, plural } from "./format.js";
+import { bytes, count, groupLabel, plural, relative } from "./format.js";
 import { go, messageLink, refresh, withQuery } from "./location.js";
 import { cellOf, continueAt, offsetInCell } from "./placement.js";
 import { crumbsOf, sendCommand, topicTable } from "./topics.js";
@@ -17,7 +17,7 @@ const firstPage = { cursor: null, after: null, before: null };
 const searchMs = 3000;
 
 /** @type {Record<string, string>} the API's states and their labels */
-export const stateLabels = { ready: "Ready", delayed: "Delayed", leased: "In flight", waiting: "Retrying", parked: "Dead", acknowledged: "Acknowledged", lost: "Lost" };
+export const stateLabels = { ready: "Ready", delayed: "Delayed", leased: "In flight", waiting: "Retrying", parked: "Dead", acknowledged: "Acknowledged", cancelled: "Cancelled", lost: "Lost" };
 
 /**
  * @param {string} topicPath
@@ -28,7 +28,7 @@ export const idColumn = (topicPath) => ({ title: "Message", cell: (m) => h("a", 
 /** @param {Route} route */
 export async function chooseTopicPage(route) {
   return [
-    heading("Messages", { note: "Choose a topic to browse. Browsing does not affect delivery." }),
+    heading("Messages", { note: "Choose a topic to browse. Browsing does not affect delivery.", actions: findById(route) }),
     await topicTable(route, [
       { ...columns.topic, cell: (r) => nameLink(r.topic, `#/${pathOf(r)}/messages`) },
       { title: "Published", class: "num", cell: (r) => figure(r.published) },
@@ -172,13 +172,21 @@ function searchForm(search) {
     isSet(search) && linkButton("Clear", withQuery({ ...firstPage, text: null, since: null, until: null })));
 }
 
-/** @param {Row} topic */
-function findById(topic) {
+/**
+ * Looks in the given topic first, which needs no leader, and then in all.
+ * @param {Route} route
+ * @param {Row} [topic]
+ */
+function findById(route, topic) {
   const input = h("input", { type: "search", name: "id", placeholder: "Find by message ID", "aria-label": "Find by message ID", autocomplete: "off", required: true });
   /** @param {Event} event */
   const onsubmit = (event) => {
     event.preventDefault();
-    if (event.target instanceof HTMLFormElement) go(messageLink(topic.topicPath, String(new FormData(event.target).get("id")).trim()));
+    if (!(event.target instanceof HTMLFormElement)) return;
+    const id = String(new FormData(event.target).get("id")).trim();
+    const everywhere = () => `#/messages/${encodeURIComponent(id)}`;
+    if (!topic) return go(everywhere());
+    read(route, `v1/${pathOf(topic)}/messages/${encodeURIComponent(id)}`).then(() => messageLink(topic.topicPath, id), everywhere).then(go);
   };
   return h("form", { role: "search", onsubmit }, input);
 }
@@ -189,24 +197,26 @@ export async function messagesPage(route) {
   /** @type {TopicDetail} */
   const { topic, groups, may, parts } = await get(`v1/console/topics/${topicPath}`);
   const state = route.query.get("state") ?? "";
-  const name = route.query.get("group");
-  const listed = groups.find((g) => name === null || g.group === name);
-  const groupPath = listed?.groupPath ?? encodeURIComponent(name ?? "");
+  // The parameter holds the group's path, because a URL's query cannot carry a binary name.
+  const wanted = route.query.get("group")?.replace(/[^\w%.~-]/gu, encodeURIComponent);
+  const listed = groups.find((g) => wanted === undefined || g.groupPath === wanted);
+  const groupPath = listed?.groupPath ?? wanted ?? "";
   const { group, detail } = groupPath ? await getGroup(topicPath, groupPath) : {};
   const search = { text: route.query.get("text") ?? "", since: route.query.get("since") ?? "", until: route.query.get("until") ?? "" };
   const page = state || isSet(search) ? await matching(route, topic, search, state, group, detail?.parts ?? parts ?? []) : await latest(route, topic, parts ?? []);
   /** @type {Column<Message>[]} */
-  const position = [{ title: "Offset", class: "num wide", cell: (m) => (state === "delayed" ? "–" : count(offsetInCell(m.offset))) }];
+  const position = state === "delayed" ? [{ title: "Due", cell: (m) => m.visibleAt && [h("span", { class: "wide" }, moment(m.visibleAt), ", "), relative(m.visibleAt)] }]
+    : [{ title: "Offset", class: "num wide", cell: (m) => count(offsetInCell(m.offset)) }];
   if (route.status.cells && state !== "delayed") position.unshift({ title: "Cell", class: "num wide", cell: (m) => String(cellOf(m.offset)) });
   /** @type {Column<Message>[]} */
-  const actions = state === "delayed" && may.admin ? [{ title: "", cell: (m) => h("div", { class: "actions" }, delayedButtons(topic, m.messageId, "small")) }] : [];
+  const actions = state === "delayed" && may.admin ? [{ title: "", class: "wide", cell: (m) => h("div", { class: "actions" }, delayedButtons(topic, m.messageId, "small")) }] : [];
 
   const states = [["", "All"], ...Object.entries(stateLabels)].filter(([value]) => group || value === "" || value === "delayed");
   const stateTabs = tabs("State", states.map(([value = "", label = ""]) => ({ label, href: withQuery({ ...firstPage, state: value }), current: value === state })));
   /** @param {Event} event */
   const onchange = ({ target }) => target instanceof HTMLSelectElement && go(withQuery({ ...firstPage, group: target.value }));
   const groupChoice = group && state !== "" && state !== "delayed" && h("label", { class: "inline" }, "Group",
-    h("select", { onchange }, (listed ? groups : [group, ...groups]).map((g) => h("option", { value: g.group, selected: g.group === group.group }, groupLabel(g.group)))));
+    h("select", { onchange }, (listed ? groups : [group, ...groups]).map((g) => h("option", { value: g.groupPath, selected: g.groupPath === group.groupPath }, groupLabel(g.group)))));
   const none = page.partial ? empty("No match so far")
     : isSet(search) ? empty("No message matches", state ? undefined : "Delayed messages are searched on their own tab.")
     : state ? empty("No messages in this state")
@@ -216,7 +226,7 @@ export async function messagesPage(route) {
     heading("Messages", { crumbs: crumbsOf(topic), note: "Browsing does not affect delivery.", actions: [button("Refresh", refresh), may.publish && sendButton(topic)] }),
     h("div", { class: "bar" }, stateTabs, groupChoice, page.choice),
     searchForm(search),
-    card(state ? (stateLabels[state] ?? state) : "All messages", findById(topic),
+    card(state ? (stateLabels[state] ?? state) : "All messages", findById(route, topic),
       page.messages.length === 0 ? none : table([
         idColumn(topicPath),
         ...position,

@@ -13,7 +13,7 @@ import { badge, card, empty, footer, heading, notice, prose, table, tiles } from
 
 /** @param {Status} status */
 export const healthNotice = ({ health }) =>
-  notice(/** @type {const} */ ({ ok: "good", warning: "warn", critical: "bad" })[health.level], health.summary,
+  notice(/** @type {const} */ ({ ok: "good", warning: "warn", degraded: "warn", critical: "bad" })[health.level], health.summary,
     health.link && health.link !== location.hash ? [prose(health.detail), " ", h("a", { href: health.link }, "Details")] : health.detail);
 
 /** @type {Record<Finding["status"], [Tone, string]>} */

@@ -6,10 +6,13 @@ const labels = { lease_expired: "Lease expired", released: "Failed", rejected: "
 /** @param {string | undefined} reason */
 export const reasonLabel = (reason) => labels[reason ?? ""] ?? "Unknown";
 
+/** @param {RegExp} pattern in lower case */
+const inAnyCase = (pattern) => new RegExp(pattern.source.replace(/(?<!\\)[a-z]/g, (letter) => `[${letter}${letter.toUpperCase()}]`));
+
 /** Text whose digits tell causes apart: a status or error code, or the name of an exception. */
 const codes = [
-  /\b(?:HTTP(?:\/[\d.]+)?(?: Error)?|[Ss]tatus(?:[ _]?[Cc]ode)?|[Ee]rrno|(?:[Ee]xit|[Ee]rror|with) code|signal)["':= ]+\d{1,3}\b/,
-  /\b(?:returned|failed:|SMTP|responded(?: with)?) [45]\d\d\b/,
+  inAnyCase(/\b(?:http(?:\/[\d.]+)?(?:[ _]?(?:error|response|status))?|status(?:[ _]?code)?|errno|(?:exit|error|response|with) code|signal)["':= ]+\d{1,3}\b/),
+  inAnyCase(/\b(?:returned|failed:|error:?|smtp|responded(?: with)?) [45]\d\d\b/),
   /\b[45]\d\d (?:Bad|Unauthorized|Forbidden|Not|Conflict|Too|Internal|Service|Gateway|Client|Server)\b/,
   /\b[A-Z]\w*(?:Error|Exception)\b/,
 ];

@@ -1,6 +1,6 @@
 // Redrives or drops dead letters in batches, with progress.
 
-import { change, get, getGroup, pathOf } from "./api.js";
+import { change, get, pathOf } from "./api.js";
 import { ask, field, select } from "./dialog.js";
 import { h, patch } from "./dom.js";
 import { count, groupLabel, plural, sentence } from "./format.js";
@@ -41,23 +41,24 @@ export const redriveMessage = (group, messageId) => ask({
 });
 
 /**
- * Changes batch after batch, and yields how many dead letters each one examined and changed. Messages that fail again meanwhile are
- * left alone: they died after `until`.
- * @param {string} path of the group's dead letters
+ * Changes batch after batch, and yields how many dead letters each one examined and changed. Messages that have failed since the group
+ * was read are left alone: they died after `until`.
+ * @param {GroupDetail} group
  * @param {string} verb
  * @param {Selects | undefined} selects all dead letters if undefined
  * @param {string} until
  * @param {number} size
  * @returns {AsyncGenerator<Changed & {examined: number}>}
  */
-async function* batches(path, verb, selects, until, size) {
+async function* batches(group, verb, selects, until, size) {
+  const path = `v1/${pathOf(group)}/parked`;
   /** @type {(body: object) => Promise<Changed>} */
   const apply = (body) => change("POST", `${path}/${verb}`, body);
   if (selects === undefined) {
-    for (let changed = size; changed === size; ) {
-      const result = await apply({ until, max: size });
-      changed = result.count;
-      yield { examined: changed, ...result };
+    for (let left = group.dead; left > 0; left -= size) {
+      const result = await apply({ until, max: Math.min(size, left) });
+      yield { examined: result.count, ...result };
+      if (result.count < size) break;
     }
     return;
   }
@@ -115,9 +116,10 @@ async function planRedrive(group, selects, closed) {
 /**
  * @param {"redrive" | "drop"} verb
  * @param {GroupDetail} group
+ * @param {number} readAt when the group was read, by the cluster's clock
  * @param {{selects: Selects, label: Child, amount: string}} [selection] all dead letters if undefined
  */
-export function changeDeadLetters(verb, group, selection) {
+export function changeDeadLetters(verb, group, readAt, selection) {
   const redrive = verb === "redrive";
   const [label, past] = redrive ? ["Redrive", "Redrove"] : ["Drop", "Dropped"];
   const progress = h("div", { class: "progress", role: "status" });
@@ -135,14 +137,14 @@ export function changeDeadLetters(verb, group, selection) {
     plan: redrive ? (closed) => planRedrive(group, selection?.selects, closed) : undefined,
     submit: async (value, closed) => {
       const perSecond = Number(value("rate"));
-      const { detail, group: { dead } } = await getGroup(group.topicPath, group.groupPath);
+      const { dead } = group;
       const size = perSecond ? Math.ceil(perSecond / 4) : batchMax;
       const started = Date.now();
       let examined = 0;
       let changed = 0;
       let warning = "";
       try {
-        for await (const batch of batches(`v1/${pathOf(group)}/parked`, verb, selection?.selects, new Date(detail.now + 1).toISOString(), size)) {
+        for await (const batch of batches(group, verb, selection?.selects, new Date(readAt + 1).toISOString(), size)) {
           examined += batch.examined;
           changed += batch.count;
           warning = batch.warning ?? warning;

@@ -130,10 +130,10 @@ export async function schedulesPage(route) {
     h("div", { class: "card" }, table([
       { title: "Name", class: "wrap", cell: (s) => h("a", { href: `#/schedules/${s.name}` }, s.name) },
       { title: "State", cell: (s) => badge(...states[s.state]) },
-      { title: "Topic", class: "wrap", cell: (s) => s.topic },
-      { title: "Cron expression", class: "wrap", cell: (s) => h("code", {}, s.cron) },
-      { title: "Time zone", cell: (s) => s.timezone },
-      { title: "Next", class: "num", cell: (s) => dueTime(s.next[0]) },
+      { title: "Topic", class: "wrap wide", cell: (s) => s.topic },
+      { title: "Cron expression", class: "wrap wide", cell: (s) => h("code", {}, s.cron) },
+      { title: "Time zone", class: "wide", cell: (s) => s.timezone },
+      { title: "Next", class: "num folds", cell: (s) => dueTime(s.next[0]) },
     ], schedules)),
     Boolean(after || next) && h("div", { class: "actions" }, linkButton("First", after !== null && withQuery({ after: null })), linkButton("Next", next ? withQuery({ after: next }) : false)),
   ];
@@ -146,12 +146,13 @@ export async function schedulePage(route) {
   if (!route.status.serving) return [heading("Schedule", { crumbs }), noLeader()];
   /** @type {Schedule} */
   const s = await get(`v1/schedules/${route.args[0]}`);
+  const created = await get(`v1/console/topics/${s.topic}`, { limit: 1 }).then(() => true, (error) => error.status !== 404);
   const admin = s.body !== undefined; // only the admin scope for the topic sees the body
   return [
     heading(s.name, { crumbs, badge: badge(...states[s.state]), actions: admin && [runButton(s), pauseButton(s), formButton(s), deleteButton(s)] }),
     s.error !== undefined && notice("bad", "The schedule cannot publish, and keeps trying.", sentence(s.error)),
     card("Definition", null, facts([
-      ["Topic", h("a", { href: `#/topics/${s.topic}` }, s.topic)],
+      ["Topic", created ? h("a", { href: `#/topics/${s.topic}` }, s.topic) : `${s.topic} (created by the first tick)`],
       ["Cron expression", h("code", {}, s.cron)],
       ["Time zone", s.timezone],
       ["Missed ticks", missedLabels[s.missed] ?? s.missed],

@@ -67,7 +67,7 @@ function editor(name, value) {
   }
   const numeric = typeof value === "number";
   const unit = syntaxOf(name) === "seconds" ? "Seconds. " : syntaxOf(name) === "bytes" ? "Bytes. " : syntaxOf(name) === "n/unit" ? "Such as 100/s, 10/m, 5/h or 1/d. " : Array.isArray(value) ? "Comma-separated. " : "";
-  const control = h("input", { name, value: textOf(value), ...(numeric ? { type: "number", min: 0, step: "any", required: true } : {}) });
+  const control = h("input", { name, value: textOf(value), ...(numeric ? { type: "number", min: 0, step: [known?.[name]?.type].flat().includes("integer") ? 1 : "any", required: true } : {}) });
   return field(labelOf(name), control, `${unit}${numeric ? "0" : "Empty"} means ${defaultOf(name)}`);
 }
 

@@ -126,10 +126,10 @@ export function search(label, name = "search") {
 }
 
 /**
- * Returns the glob pattern for the text of a search field, which may be one already.
+ * Returns the glob pattern for the text of a search field, which is one already if it has a *.
  * @param {string} text
  */
-export const globOf = (text) => (text === "" || /[*?[]/.test(text) ? text : `*${text}*`);
+export const globOf = (text) => (text === "" || text.includes("*") ? text : `*${text.replace(/[?[\]\\]/g, "\\$&")}*`);
 
 /**
  * Returns the API parameters of a searched, sorted and paged list.

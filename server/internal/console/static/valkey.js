@@ -50,7 +50,7 @@ async function keysCard({ query, status }, cli, databases) {
   /** @type {Keys} */
   const { keys, next } = await get("v1/console/valkey/keys", { db, match: globOf(text), cursor });
   const none = text || cursor ? empty(next ? "No match so far" : "No key matches") : empty("No keys", cli.note, `${cli.line} XADD events '*' type signup`);
-  return card("Keys", search("Search keys, or a glob", "match"),
+  return card("Keys", search("Search keys, or a glob with *", "match"),
     databases.some((d) => d.db !== db || db !== 0) && h("header", {},
       tabs("Database", databases.map((d) => ({ label: `db${d.db} · ${count(d.keys)}`, href: withQuery({ db: d.db, cursor: null }), current: d.db === db })))),
     keys.length === 0 ? none : table([

@@ -4,9 +4,9 @@ import { get } from "./api.js";
 import { asText, decode } from "./body.js";
 import { h } from "./dom.js";
 import { bytes, count, duration, plural } from "./format.js";
-import { withQuery } from "./location.js";
+import { refresh, withQuery } from "./location.js";
 import { bodyCard } from "./message.js";
-import { card, empty, footer, heading, linkButton, muted, table, tiles } from "./ui.js";
+import { button, card, empty, footer, heading, linkButton, muted, table, tiles } from "./ui.js";
 
 /** @type {Record<string, string[]>} */
 const columns = { list: ["Index", "Element"], set: ["Member"], zset: ["Member", "Score"], hash: ["Field", "Value"], stream: ["ID", "Fields"] };
@@ -25,7 +25,7 @@ function cellView(cell) {
   if (!cell || cell.bytes === 0) return muted("empty");
   const data = decode(cell.body);
   const escaped = () => Array.from(data, (b) => (b >= 32 && b < 127 && b !== 92 ? String.fromCharCode(b) : `\\x${b.toString(16).padStart(2, "0")}`)).join("");
-  return [h("code", { class: "cell" }, asText(data) ?? escaped()), cell.bytes > data.length && muted(` … ${bytes(cell.bytes)} in all`)];
+  return [h("code", { class: "cell" }, asText(data, cell.bytes) ?? escaped()), cell.bytes > data.length && muted(` … ${bytes(cell.bytes)} in all`)];
 }
 
 /** @param {KeyValue["rows"][number]} entry */
@@ -43,7 +43,7 @@ export async function valuePage({ query }) {
   const title = heading(key.name, {
     crumbs: [["Valkey", `#/valkey?db=${db}`]],
     note: `Database ${db}`,
-    actions: key.type === "stream" && db === 0 && linkButton("Topic", `#/topics/${key.path}`),
+    actions: [button("Refresh", refresh), key.type === "stream" && db === 0 && linkButton("Topic", `#/topics/${key.path}`)],
   });
   if (key.type === "none") return [title, h("div", { class: "card" }, empty("The key does not exist", "It was deleted, or it has expired."))];
   const titles = columns[key.type] ?? [];

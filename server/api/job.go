@@ -1,0 +1,54 @@
+package api
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/url"
+	"time"
+
+	"tercet.dev/tercet/server/wire"
+)
+
+// FindMessage returns the timeline and the body of a message in any topic that the token may read.
+func (c *Client) FindMessage(ctx context.Context, id string, verify bool) (wire.Story, error) {
+	return c.story(ctx, "/v1/messages/"+url.PathEscape(id), verify)
+}
+
+func jobPath(topic, group, id string) string {
+	return adminGroup(topic, group) + "/messages/" + url.PathEscape(id)
+}
+
+// CancelJob cancels a message in one group.
+func (c *Client) CancelJob(ctx context.Context, topic, group, id string) error {
+	return c.changeMessage(ctx, request{method: http.MethodPost, path: jobPath(topic, group, id) + "/cancel", copies: true})
+}
+
+// RetryJob makes a waiting message or a dead letter ready in one group.
+func (c *Client) RetryJob(ctx context.Context, topic, group, id string) error {
+	return c.changeMessage(ctx, request{method: http.MethodPost, path: jobPath(topic, group, id) + "/retry"})
+}
+
+// CancelJobs cancels up to limits.ParkedPerCommandMax messages in one group. If the request had to be repeated, the count may be too low.
+func (c *Client) CancelJobs(ctx context.Context, topic, group string, what wire.Cancel) (wire.Cancelled, error) {
+	return call[wire.Cancelled](ctx, c, request{method: http.MethodPost, path: adminGroup(topic, group) + "/cancel", document: what, repeatable: true})
+}
+
+// A SnoozeError is a handler's request to get its message again after Delay, without a failure.
+type SnoozeError struct{ Delay time.Duration }
+
+// Error implements error.
+func (e *SnoozeError) Error() string { return fmt.Sprintf("snoozed for %s", e.Delay) }
+
+// Snooze ends a lease without using up a delivery. The message is delivered again after the delay.
+func (c *Client) Snooze(ctx context.Context, topic, group, receipt string, delay time.Duration) error {
+	body, err := json.Marshal(wire.Extend{VisibilityTimeoutSeconds: int64(delay / time.Second), Release: true})
+	if err != nil {
+		return err
+	}
+	return c.json(ctx, request{
+		method: http.MethodPatch, path: leasePath(topic, group, receipt), body: body, repeatable: true, copies: true,
+		header: http.Header{"Content-Type": {wire.MediaJSON}, wire.HeaderSnooze: {"1"}},
+	}, nil)
+}

@@ -1,0 +1,128 @@
+package admin
+
+import (
+	"context"
+	"slices"
+
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/auth"
+	"tercet.dev/tercet/server/internal/request"
+	"tercet.dev/tercet/server/wire"
+)
+
+// messageScopes admit a request that changes single messages, for which mayChangeMessages then requires admin or both of the
+// others. A token with both can already discard a message, and publish it again.
+const messageScopes = auth.Admin | auth.Publish | auth.Receive
+
+func mayChangeMessages(x *request.Context) *errs.Error {
+	has := func(scope auth.Access) bool { return x.Principal.Allows(scope, x.Topic) }
+	if has(auth.Admin) || has(auth.Publish) && has(auth.Receive) {
+		return nil
+	}
+	return errs.New(errs.Forbidden, "the token needs the scope admin, or both publish and receive, for topic %s", x.Topic)
+}
+
+// newJob returns the command for the request's group, if the token and the cluster allow it.
+func newJob(x *request.Context, op proto.JobOp) (*proto.Job, *errs.Error) {
+	if e := mayChangeMessages(x); e != nil {
+		return nil, e
+	}
+	what := "cancelling a message in a group"
+	if op == proto.RetryJob {
+		what = "retrying a message"
+	}
+	return &proto.Job{Topic: x.Topic, Group: x.Group, Op: op}, x.NeedLevel(feature.Level10, what)
+}
+
+// cancelJob and retryJob handle POST /v1/topics/{topic}/groups/{group}/messages/{messageId}/cancel and …/retry.
+func cancelJob(x *request.Context) (any, *errs.Error) { return changeJob(x, proto.CancelJob) }
+func retryJob(x *request.Context) (any, *errs.Error)  { return changeJob(x, proto.RetryJob) }
+
+func changeJob(x *request.Context, op proto.JobOp) (any, *errs.Error) {
+	c, e := newJob(x, op)
+	if e != nil {
+		return nil, e
+	}
+	if e = rejectBody(x); e != nil {
+		return nil, e
+	}
+	id, _, e := x.ParseMessageID(x.Param("messageId"))
+	if e != nil {
+		return nil, e
+	}
+	c.IDs = []proto.MessageID{id.Original()}
+	return inSlot(x, func(ctx context.Context) (any, *errs.Error) {
+		reply, e := x.ProposeContext(ctx, raft.Proposal{Command: c.AppendTo(nil)})
+		if e != nil {
+			return nil, e
+		}
+		return nil, jobError(ctx, x, c, reply.Codes[0])
+	})
+}
+
+// jobError explains the engine's code for the command's only message. To cancel a cancelled message is no error, so that a
+// client can repeat the request.
+func jobError(ctx context.Context, x *request.Context, c *proto.Job, code errs.Code) *errs.Error {
+	switch code {
+	case errs.OK:
+		return nil
+	case errs.NotYetVisible:
+		return errs.New(errs.Conflict, "the message is delayed, so no group has it yet").WithHint("cancel or move it without a group")
+	case errs.LeasedElsewhere:
+		return errs.New(errs.Conflict, "the message is running").WithHint("wait for its result")
+	case errs.Conflict:
+		return errs.New(errs.Conflict, "the group does not take the messages of this message's deployment").WithHint("name another group")
+	case errs.AlreadyAcknowledged:
+		state, e := stateInGroup(ctx, x, c.IDs[0])
+		if e != nil || state == proto.StateCancelled && c.Op == proto.CancelJob {
+			return e
+		}
+		return errs.New(errs.Conflict, "the group has finished with the message: it is %s", state).WithHint("to run it again, send it again")
+	default:
+		return notInTopic(errs.Of(code), x.Topic)
+	}
+}
+
+// stateInGroup returns how the request's group has finished with a message. A command's result cannot say that, because replicas
+// remember it for different times.
+func stateInGroup(ctx context.Context, x *request.Context, id proto.MessageID) (proto.MessageState, *errs.Error) {
+	a, e := x.Query(ctx, proto.Query{Kind: proto.QueryStory, Topic: x.Topic, ID: id, Max: 1})
+	if a.Story != nil {
+		if i := slices.IndexFunc(a.Story.Groups, func(g proto.GroupStory) bool { return g.Group == x.Group }); i >= 0 {
+			return a.Story.Groups[i].State, e
+		}
+	}
+	return proto.StateFinished, e
+}
+
+// cancelJobs handles POST /v1/topics/{topic}/groups/{group}/cancel.
+func cancelJobs(x *request.Context) (any, *errs.Error) {
+	c, e := newJob(x, proto.CancelJob)
+	if e != nil {
+		return nil, e
+	}
+	var in wire.Cancel
+	if e = x.ReadJSON(&in); e != nil {
+		return nil, e
+	}
+	if len(in.MessageIDs) == 0 {
+		return nil, errs.New(errs.InvalidBody, "messageIds is empty")
+	}
+	if c.IDs, e = parseMessageIDs(x, in.MessageIDs); e != nil {
+		return nil, e
+	}
+	c.DryRun = in.DryRun
+	return inSlot(x, func(ctx context.Context) (any, *errs.Error) {
+		reply, e := x.ProposeContext(ctx, raft.Proposal{Command: c.AppendTo(nil)})
+		out := wire.Cancelled{DryRun: in.DryRun}
+		for _, code := range reply.Codes {
+			if code == errs.OK {
+				out.Count++
+			}
+		}
+		return out, e
+	})
+}

@@ -1,0 +1,66 @@
+package push
+
+import (
+	"fmt"
+	"net/http"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/server/wire"
+)
+
+func TestCancelledPushIsClosed(t *testing.T) {
+	for name, inline := range map[string]*int64{"inline": nil, "by ID": n64(0)} {
+		t.Run(name, func(t *testing.T) {
+			r, app := newRig(t), newEndpointServer(t)
+			sub := r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, InlineBytesMax: inline, Ordered: true})
+			id, next := r.publish("t", "first", wire.HeaderKey, "k"), r.publish("t", "second", wire.HeaderKey, "k")
+			p := app.next()
+			if err := r.CancelJob(t.Context(), "t", "g", id); err != nil {
+				t.Fatal(err)
+			}
+			select {
+			case <-p.Context().Done():
+			case <-time.After(patience):
+				t.Fatal("the push is still open")
+			}
+			r.settled()
+			app.none() // the handler may still run, and has the key
+			if s := r.d.State(sub.ID, sub.Revision); s.LastError != "" {
+				t.Errorf("the endpoint has failed: %+v", s)
+			}
+			r.advance(time.Hour)
+			if got := app.next().id(); got != next {
+				t.Errorf("pushed %s, want %s", got, next)
+			}
+			if g := r.group("t", "g"); g.Lost.Cancelled() != 1 || g.Lost.Total() != 0 || g.Acknowledged != 0 {
+				t.Errorf("%+v", g)
+			}
+		})
+	}
+}
+
+func TestEndpointSnoozes(t *testing.T) {
+	r, app := newRig(t), newEndpointServer(t)
+	for topic, s := range map[string]wire.Subscription{
+		"inline": {}, "byID": {InlineBytesMax: n64(0)}, "wholeBatch": {BatchSize: n64(10)}, "result": {BatchSize: n64(10)},
+	} {
+		s.Topic, s.ConsumerGroup, s.URL, s.MaxDeliveries = topic, "g", app.URL, n64(1)
+		sub, id := r.create(s), r.publish(topic, "x")
+		switch p := app.next(); topic {
+		case "result":
+			p.reply(http.StatusOK, "", fmt.Sprintf(`{"results":[{"id":%q,"status":"retry","snooze":true,"retryAfterSeconds":7200}]}`, id))
+		case "byID":
+			r.receiveID(topic, "g", id)
+			fallthrough
+		default:
+			p.reply(http.StatusTooManyRequests, snoozeHeader, "7200")
+		}
+		g := r.waiting(topic, id, 1)
+		leased, _ := time.Parse(time.RFC3339, g.LeasedAt)
+		due, _ := time.Parse(time.RFC3339, g.NextAt)
+		if state := r.d.State(sub.ID, sub.Revision); due.Sub(leased) < 2*time.Hour || g.LastError != "" || state.LastError != "" {
+			t.Errorf("%s: %+v, %+v", topic, g, state)
+		}
+	}
+}
