@@ -9,7 +9,10 @@ export type Context = Metadata & {
   key: string | undefined;
   /** For a schedule's message, the time at which it was due. */
   dueAt: Date | undefined;
-  /** Aborted at the time limit, when a worker loses the lease, and when a stopping worker cannot wait any longer. */
+  /**
+   * Aborted at the time limit, when a worker loses the lease, and when a stopping worker cannot wait any longer.
+   * If the message is cancelled, its reason has the name "CancelledError".
+   */
   signal: AbortSignal;
 };
 
@@ -22,7 +25,7 @@ export type HandlerOptions = {
   concurrency?: number;
   /** The lease: how long a message stays hidden after its worker has crashed. */
   visibilityTimeoutSeconds?: number;
-  /** Overrides the backoff. It is not called for a `FinalError`. */
+  /** Overrides the backoff. It is not called for a `FinalError` or a `Snooze`. */
   retry?: (error: unknown, metadata: Metadata) => Retry | void;
   /** Receives only this deployment's messages. */
   deploymentId?: string;

@@ -1,5 +1,5 @@
 // The application's hooks, and the replacement for the cluster in its unit tests.
-import type { Status } from "./delayed.js";
+import type { Found, Status } from "./delayed.js";
 import type { Context } from "./handler.js";
 import type { SendOptions } from "./outgoing.js";
 
@@ -14,7 +14,9 @@ export type Capture = {
   send(topic: string, body: string, options: SendOptions): string;
   /** Without a time, it cancels the message. */
   reschedule(topic: string, messageId: string, when?: number | Date): boolean;
-  status(topic: string, messageId: string): Status;
+  cancel(topic: string, messageId: string, group: string): boolean;
+  status(topic: string, messageId: string, group: string): Status;
+  find(messageId: string): Found | undefined;
 };
 
 // A process can have several copies of this module: Next.js bundles one for each route.

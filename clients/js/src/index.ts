@@ -1,13 +1,15 @@
 // Sends and handles Tercet's messages. Pushed routes are in ./push, and the tools for unit tests in ./testing.
 export { BatchError } from "./batcher.js";
 export { TercetError } from "./client.js";
+export { findMessage } from "./delayed.js";
 export { FinalError } from "./final.js";
 export { setHooks } from "./hooks.js";
 export { flushOutbox } from "./outbox-relay.js";
 export { OUTBOX_MIGRATION, OUTBOX_SCHEMA } from "./outbox-table.js";
+export { Snooze } from "./snooze.js";
 export { topic } from "./topic.js";
 export { runWorker } from "./worker.js";
-export type { Status } from "./delayed.js";
+export type { Found, Status } from "./delayed.js";
 export type { Context, Handler, HandlerOptions, Retry } from "./handler.js";
 export type { Hooks } from "./hooks.js";
 export type { OutboxDatabase, OutboxPool, Transaction } from "./outbox-drivers.js";

@@ -1,4 +1,6 @@
 // Runs a handler for one leased message, and decides how the lease ends.
+import { randomInt } from "node:crypto";
+import { wasCancelled } from "./cancelled.js";
 import { describe } from "./describe.js";
 import { isFinal } from "./final.js";
 import { field, storedHeaders } from "./frames.js";
@@ -6,6 +8,7 @@ import { invoke } from "./handler.js";
 import type { Handler, Retry } from "./handler.js";
 import type { Lease } from "./lease.js";
 import type { Delivery } from "./receive.js";
+import { isSnooze } from "./snooze.js";
 
 /** Returns the function that ends the lease. It never rejects. */
 export async function runJob(
@@ -20,6 +23,8 @@ export async function runJob(
     const call = { metadata, headers: storedHeaders(head), cancel, timeoutSeconds: handler.options.timeoutSeconds, onStuck };
     await invoke(call, (context) => handler.run(body, field(head, "Content-Type: ") ?? "", context));
   } catch (error) {
+    if (wasCancelled(cancel.signal)) return () => lease.release(0, ""); // this frees its key, and retries nothing
+    if (isSnooze(error)) return () => lease.snooze(error.seconds);
     console.error(`tercet: delivery ${metadata.deliveryCount} of message ${metadata.messageId} failed:`, error);
     const interrupted = cancel.signal.aborted && cancel.signal.reason.name !== "TimeoutError";
     const retry = interrupted ? { afterSeconds: 0 } : chooseRetry(handler, message, error);
@@ -28,8 +33,11 @@ export async function runJob(
   return lease.acknowledge;
 }
 
-/** By default, the delay starts at a second and doubles up to five minutes. */
-function chooseRetry({ options }: Handler, { metadata }: Delivery, error: unknown): Retry {
+/**
+ * By default, the delay starts at a second and doubles up to five minutes. It is shortened at random by up to a quarter, so that
+ * messages that fail together do not return together. A redrive starts it again.
+ */
+function chooseRetry({ options }: Handler, { metadata, head }: Delivery, error: unknown): Retry {
   try {
     const { acknowledge, afterSeconds } = Object(isFinal(error) ? undefined : options.retry?.(error, metadata));
     if (acknowledge === true) return { acknowledge };
@@ -37,5 +45,7 @@ function chooseRetry({ options }: Handler, { metadata }: Delivery, error: unknow
   } catch (failure) {
     console.error("tercet: the retry function failed:", failure);
   }
-  return { afterSeconds: Math.min(2 ** (metadata.deliveryCount - 1), 300) };
+  const attempt = Number(field(head, "Tercet-Attempt: ") ?? metadata.deliveryCount);
+  const seconds = Math.min(2 ** (attempt - 1), 300);
+  return { afterSeconds: seconds - randomInt((seconds >> 2) + 1) };
 }

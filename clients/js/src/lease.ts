@@ -1,21 +1,25 @@
 // Holds the leases of received messages. One timer renews them all, each after a third of its length.
+// That is at most five seconds, because a renewal is how a worker learns that a message was cancelled.
 //
 // Handlers that block the event loop, one after the other, keep that timer from firing and requests from being sent.
 // So each handler's end checks for that, and then sends its result and the renewals that are due from another thread.
+import { cancelledError, wasCancelled } from "./cancelled.js";
 import { BATCH_MAX } from "./frames.js";
 import type { Group, Message } from "./receive.js";
-import { change, extend, handOff } from "./settle.js";
+import { change, extend, handOff, snooze } from "./settle.js";
 import type { Failure, Route } from "./settle.js";
 import { exchangeInThread } from "./thread.js";
 
 const RENEWAL_TICK_MS = 100;
+const RENEWAL_INTERVAL_MAX_MS = 5000 - RENEWAL_TICK_MS;
 const BLOCKED_MS = 400;
 
 export type Lease = {
-  /** Aborted when the lease is lost. */
+  /** Aborted when the lease is lost, or the message is cancelled. */
   cancel: AbortController;
   acknowledge: () => Promise<void>;
   release: (afterSeconds: number, reason: string, final?: boolean) => Promise<void>;
+  snooze: (seconds: number) => Promise<void>;
   /** Hands the message off, or else releases it, which uses up a delivery. */
   giveBack: () => Promise<void>;
   /** Reports whether the message was handed off. If not, the lease is still held. */
@@ -59,6 +63,7 @@ export function hold(group: Group, message: Message): Lease {
     acknowledge: () => end(lease, acknowledge),
     release: (seconds, reason, final = false) =>
       end(lease, async () => forget(lease, await extend(route, group, message, seconds, { reason, final }))),
+    snooze: (seconds) => end(lease, async () => forget(lease, await snooze(route, group, message, seconds))),
     giveBack: () => end(lease, giveBack),
     handOff: () => tryHandOff(lease),
     isLost: () => lease.lost,
@@ -89,7 +94,7 @@ function forget(lease: Held, failure: Failure | undefined): void {
   held.delete(lease);
   if (held.size === 0) clearInterval(ticker);
   // A message is not found if an earlier attempt has acknowledged it.
-  if (failure && failure.code !== "message_not_found") {
+  if (failure && failure.code !== "message_not_found" && !(lease.lost && wasCancelled(lease.cancel.signal))) {
     console.warn(`tercet: message ${lease.message.metadata.messageId} may be delivered again: ${failure.error}`);
   }
 }
@@ -129,7 +134,7 @@ function tick(): void {
   // Just after a block, the results of the renewals have not been read yet.
   if (!isBlocked()) {
     held.forEach((lease) => {
-      if (now - lease.confirmedAt > lease.group.leaseSeconds * 1000) lose(lease, "it could not be renewed in time");
+      if (now - lease.confirmedAt > lease.group.leaseSeconds * 1000) lose(lease, () => lostError("it could not be renewed in time"));
     });
   }
   renewDue();
@@ -140,7 +145,8 @@ function renewDue(except?: Held): void {
   const now = performance.now();
   const due = new Map<Group, Held[]>();
   held.forEach((lease) => {
-    if (lease === except || lease.lost || now - lease.renewedAt < (lease.group.leaseSeconds * 1000) / 3) return;
+    const interval = Math.min((lease.group.leaseSeconds * 1000) / 3, RENEWAL_INTERVAL_MAX_MS);
+    if (lease === except || lease.lost || now - lease.renewedAt < interval) return;
     lease.renewedAt = now;
     if (!due.get(lease.group)?.push(lease)) due.set(lease.group, [lease]);
   });
@@ -156,12 +162,15 @@ async function renew(group: Group, leases: Held[]): Promise<void> {
     let failure = failureOf(lease, failures);
     if (failure?.code === "extend_past_expiry") failure = await extend(route, group, lease.message, group.leaseSeconds);
     if (!failure || failure.code === "extend_past_expiry") lease.confirmedAt = performance.now();
-    else if (failure.code) lose(lease, failure.error);
+    else if (failure.code === "cancelled") lose(lease, cancelledError);
+    else if (failure.code) lose(lease, () => lostError(failure.error));
   });
 }
 
-function lose(lease: Held, why: string): void {
-  if (!lease.lost && !lease.ended) lease.cancel.abort(new Error(`the lease is lost: ${why}`));
+const lostError = (why: string): Error => new Error(`the lease is lost: ${why}`);
+
+function lose(lease: Held, reason: () => Error): void {
+  if (!lease.lost && !lease.ended) lease.cancel.abort(reason());
   lease.lost = true;
 }
 

@@ -12,8 +12,15 @@ import type { Outgoing } from "./outgoing.js";
 import { retry, RETRY_SECONDS } from "./retry.js";
 import type { Attempts } from "./retry.js";
 
-/** A message that another region has deferred has no ID yet. */
-export type Sent = { messageId: string | null };
+export type Sent = {
+  /** A message that another region has deferred has no ID yet. */
+  messageId: string | null;
+  /**
+   * Set if an earlier message has the same `idempotencyKey`, so that this one will not be delivered.
+   * After a failover, that may be the call's own first attempt.
+   */
+  duplicate?: true;
+};
 
 export type Pending = {
   message: Outgoing;
@@ -49,7 +56,8 @@ async function storeNext(path: string, batches: Batches<Pending>, ordered: boole
   let failure: unknown;
   batch.forEach((pending, i) => {
     const result = (results?.[i] ?? error) as Sent | TercetError;
-    if (!(result instanceof TercetError)) return pending.resolve(result);
+    // Only an earlier attempt can have had a generated key.
+    if (!(result instanceof TercetError)) return pending.resolve(pending.message.generated ? { messageId: result.messageId } : result);
     pending.uncertain ||= result.outcome === "unknown";
     if (!result.retryable) return fail([pending], result);
     again.push(pending);
@@ -118,8 +126,8 @@ export function parseResults(data: Buffer, count: number, copied: boolean): (Sen
 }
 
 function parseResult(result: Record<string, unknown>): Sent | TercetError {
-  const { messageId, deferred, status, statusCode, code, error, hint = "" } = result;
-  if (typeof messageId === "string" && messageId) return { messageId };
+  const { messageId, duplicate, deferred, status, statusCode, code, error, hint = "" } = result;
+  if (typeof messageId === "string" && messageId) return duplicate ? { messageId, duplicate: true } : { messageId };
   if (deferred || status === "deferred") return { messageId: null };
   if (status !== "failed") throw new Error("the response has no message ID");
   const outcome = Number(statusCode) < 500 || statusCode === 501 || statusCode === 503 ? "none" : "unknown";

@@ -13,13 +13,14 @@ import { describeBriefly, ERROR_BYTES_MAX, summarize } from "./push-describe.js"
 import { PushLease } from "./push-lease.js";
 import { signatureProblem } from "./push-signature.js";
 import { callTercet, clientOptions, connect } from "./push-transport.js";
+import { isSnooze } from "./snooze.js";
 
 export type CallbackOptions = (Parameters<QueueClient["handleCallback"]>[1] & { timeoutSeconds?: number }) | undefined;
 export type HandlerFunction<T> = (payload: T, context: MessageMetadata & Context) => unknown;
 export type PushedHandler<T> = HandlerFunction<T> | Handler;
 
 /** The SDK's response hides what happened to a push, so that is collected here. */
-type Push = { headers: Headers; details: Details; errors: unknown[]; lease?: PushLease; directive?: unknown };
+type Push = { headers: Headers; closed?: AbortSignal; details: Details; errors: unknown[]; lease?: PushLease; directive?: unknown };
 
 const pushes = new AsyncLocalStorage<Push>();
 
@@ -35,10 +36,10 @@ class ReportingTransport extends JsonTransport {
 export function pushHandler<T>(
   handler: PushedHandler<T>,
   options: CallbackOptions,
-): (headers: Headers, body: Buffer | null) => Promise<Response> {
+): (headers: Headers, body: Buffer | null, closed: AbortSignal) => Promise<Response> {
   let sdk: ((request: Request) => Promise<Response>) | undefined;
   let lastSucceeded = false;
-  return async (headers, body) => {
+  return async (headers, body, closed) => {
     if (!body) return failure(413, "the request is too large");
     const unsigned = signatureProblem(headers, body);
     if (unsigned) return failure(401, unsigned);
@@ -54,10 +55,11 @@ export function pushHandler<T>(
       const denied = lastSucceeded ? "" : await tokenProblem(queueName, consumerGroup);
       if (denied) return failure(500, denied);
       sdk ??= sdkHandler(handler, typeof handler === "function" ? options : { ...handler.options, ...options });
-      const push: Push = { headers, details: pushedDetails(headers), errors: [] };
+      const push: Push = { headers, closed, details: pushedDetails(headers), errors: [] };
       const response = await pushes.run(push, sdk, request());
       lastSucceeded = response.ok && push.errors.length === 0;
       if (push.errors.length === 0) return response;
+      if (isSnooze(push.errors[0])) return await snoozed(push, push.errors[0].seconds);
       const cause = await describeBriefly(push.errors[0]);
       const { afterSeconds, acknowledge, experimental_handoff: handoff } = Object(push.directive);
       const final = isFinal(push.errors[0]);
@@ -71,6 +73,11 @@ export function pushHandler<T>(
       return failure(500, await describeBriefly(error));
     }
   };
+}
+
+async function snoozed(push: Push, seconds: number): Promise<Response> {
+  await push.lease?.reportSnooze(seconds);
+  return Response.json({ status: "snoozed" }, { status: 202, headers: { "Tercet-Snooze-Seconds": String(seconds) } });
 }
 
 function sdkHandler<T>(handler: PushedHandler<T>, options: CallbackOptions = {}): (request: Request) => Promise<Response> {
@@ -87,11 +94,11 @@ function sdkHandler<T>(handler: PushedHandler<T>, options: CallbackOptions = {})
     const run = (context: Context): unknown =>
       typeof handler === "function" ? handler(payload as T, context) : handler.run(payload as Buffer, contentType, context);
     push.lease ??= new PushLease(push.headers, { receipt, metadata });
-    return push.lease.during(() => invoke({ metadata, headers, cancel: new AbortController(), timeoutSeconds: options.timeoutSeconds }, run));
+    return push.lease.during(push.closed, (cancel) => invoke({ metadata, headers, cancel, timeoutSeconds: options.timeoutSeconds }, run));
   });
   const retry = withoutPrefix((error: unknown, metadata) => {
     current().errors.push(error);
-    return (current().directive = isFinal(error) ? undefined : options.retry?.(error, metadata));
+    return (current().directive = isFinal(error) || isSnooze(error) ? undefined : options.retry?.(error, metadata));
   });
 
   // In development, the SDK warns here that the route needs a trigger in vercel.json. That would be wrong: Tercet reads

@@ -2,9 +2,13 @@
 //
 // Tercet takes a proxy's timeout for a failure unless the handler has extended its lease, which @vercel/queue may not
 // do for a minute. After that timeout no response reaches Tercet, so the handler has to report a failure itself.
-import { pushNodes } from "./push-transport.js";
+//
+// Tercet itself closes the push of a cancelled message. So a closed push is the time to ask whether that has happened.
+import { cancelledError, wasCancelled } from "./cancelled.js";
+import { topicSegment } from "./config.js";
+import { callTercet, pushNodes } from "./push-transport.js";
 import type { Group } from "./receive.js";
-import { extend } from "./settle.js";
+import { extend, snooze } from "./settle.js";
 import type { Leased, Release, Route } from "./settle.js";
 
 /** A handler that runs for longer than this may be cut off. */
@@ -15,6 +19,16 @@ const LEASE_SECONDS_MAX = 3600;
 const BRIEF_RETRY_SECONDS = 6;
 
 const route: Route = () => ({ nodes: pushNodes() });
+
+async function isCancelled({ topic, name }: Group, { metadata }: Leased): Promise<boolean> {
+  try {
+    const response = await callTercet(`/v1/topics/${topicSegment(topic)}/messages/${encodeURIComponent(metadata.messageId)}`);
+    const { groups = [] } = JSON.parse(await response.text());
+    return groups.some(({ group, state }: Record<string, string>) => group === name && state === "cancelled");
+  } catch {
+    return false; // the handler runs on, as after a proxy's timeout
+  }
+}
 
 export class PushLease {
   private readonly began = performance.now();
@@ -29,7 +43,7 @@ export class PushLease {
     this.group = { topic: topicName, name: consumerGroup, leaseSeconds: BRIEF_RETRY_SECONDS, deploymentId: undefined };
   }
 
-  async during(run: () => unknown): Promise<void> {
+  async during(closed: AbortSignal | undefined, run: (cancel: AbortController) => unknown): Promise<void> {
     // Both times are from the node's clock. A push without a deadline has no body, and its receive has taken the lease.
     const seconds = Date.parse(this.push.get("ce-vqsvisibilitydeadline") ?? "") / 1000 - Number(this.push.get("webhook-timestamp"));
     let extending: Promise<unknown> | undefined;
@@ -37,12 +51,26 @@ export class PushLease {
       // Tercet may not notice a change of less than five seconds.
       if (seconds > 0) extending = extend(route, this.group, this.message, Math.min(Math.ceil(seconds) + 10, LEASE_SECONDS_MAX));
     }, MOMENT_MS);
+    const cancel = new AbortController();
+    const onClose = async (): Promise<void> => {
+      const cancelled = await isCancelled(this.group, this.message);
+      if (cancelled) cancel.abort(cancelledError());
+    };
+    closed?.addEventListener("abort", onClose);
     try {
-      await run();
+      await run(cancel);
+    } catch (error) {
+      if (!wasCancelled(cancel.signal)) throw error; // the SDK's acknowledgement frees the key, and counts nothing
     } finally {
+      closed?.removeEventListener("abort", onClose);
       clearTimeout(timer);
       await extending; // otherwise it could overwrite the delay of a retry
     }
+  }
+
+  /** Snoozes the message, unless the response can be trusted to arrive. */
+  async reportSnooze(seconds: number): Promise<void> {
+    if (performance.now() - this.began >= MOMENT_MS) await snooze(route, this.group, this.message, seconds);
   }
 
   /** Releases the message, by default with the subscription's delay, unless the response can be trusted to arrive. */

@@ -18,7 +18,7 @@ export function handleCallback<T = unknown>(handler: PushedHandler<T>, options?:
   const handle = pushHandler(handler, options);
   return async (input: WebRequest): Promise<Response> => {
     const request = "request" in input ? input.request : input;
-    return handle(request.headers, await readBody((request.body ?? []) as unknown as Chunks));
+    return handle(request.headers, await readBody((request.body ?? []) as unknown as Chunks), request.signal);
   };
 }
 
@@ -27,18 +27,20 @@ export function handleNodeCallback<T = unknown>(handler: PushedHandler<T>, optio
   const handle = pushHandler(handler, options);
   return async (req: NodeRequest, res: NodeResponse): Promise<void> => {
     let response;
+    const closed = new AbortController();
+    if ("once" in res) res.once("close", () => closed.abort());
     try {
       const headers = new Headers();
       for (const [name, value] of Object.entries(req.headers)) {
         if (!name.startsWith(":")) headers.set(name, String(value));
       }
-      if (Buffer.isBuffer(req.body)) response = await handle(headers, req.body);
-      else if ("readableDidRead" in req && !req.readableDidRead) response = await handle(headers, await readBody(req));
+      if (Buffer.isBuffer(req.body)) response = await handle(headers, req.body, closed.signal);
+      else if ("readableDidRead" in req && !req.readableDidRead) response = await handle(headers, await readBody(req), closed.signal);
       else {
         // A parsed body passes only if JSON.stringify restores the signed bytes, as it does for the messages of send.
         const body = Buffer.from(JSON.stringify(req.body) ?? "");
         const altered = body.length !== Number(headers.get("content-length"));
-        response = await handle(headers, body);
+        response = await handle(headers, body, closed.signal);
         if (response.status === 401 && altered && signatureProblem(headers, body).includes("not signed")) {
           response = failure(500, "the signature needs the raw body: mount this route before express.json(), or set bodyParser: false");
         }

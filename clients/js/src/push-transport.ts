@@ -147,6 +147,20 @@ function checkCopiedBatch(body: Buffer, reply: Reply, copied: boolean): Reply {
   return reply;
 }
 
+type Dispatcher = { isMockActive?: boolean; dispatch(options: object, handler: object): boolean };
+const globalDispatcher = (): Dispatcher => Object(globalThis)[Symbol.for("undici.globalDispatcher.2")];
+
+/** The application's own dispatcher, without HTTP/2, whose one connection would stay in use after it has gone dead. */
+const http1: Dispatcher = {
+  get isMockActive(): boolean {
+    return globalDispatcher().isMockActive ?? false;
+  },
+  dispatch: (options, handler) => globalDispatcher().dispatch({ ...options, allowH2: false }, handler),
+};
+
+/** `fetch` prefers HTTP/2 from undici 8, which Node.js 26 has. */
+const fetchOptions = (): object => (parseInt(process.versions.undici ?? "") >= 8 ? { dispatcher: http1 } : {});
+
 /** Uses `fetch`, as the SDK does, because an application may have given it a proxy, a CA or a mock. */
 async function exchangeByFetch(request: Exchange): Promise<Reply> {
   const { url, method, headers, body, timeoutSeconds, controls, background } = request;
@@ -165,7 +179,8 @@ async function exchangeByFetch(request: Exchange): Promise<Reply> {
     if (controls) controls.idleTicks = (controls.idleTicks ?? 0) - 10 * seconds;
   });
   try {
-    const response = await fetch(url, { method, headers, body: body.length > 0 ? new Uint8Array(body) : null, signal: timeout.signal });
+    const content = body.length > 0 ? new Uint8Array(body) : null;
+    const response = await fetch(url, { method, headers, body: content, signal: timeout.signal, ...fetchOptions() });
     const fields: Record<string, string> = {};
     response.headers.forEach((value, name) => (fields[name] = value));
     clearTimeout(timer); // a large message may take long to arrive

@@ -17,12 +17,14 @@ import type { Topic, TopicOptions } from "./topic.js";
 
 export { BatchError } from "./batcher.js";
 export { TercetError } from "./client.js";
+export { findMessage } from "./delayed.js";
 export { FinalError } from "./final.js";
 export { setHooks } from "./hooks.js";
 export { flushOutbox } from "./outbox-relay.js";
 export { OUTBOX_MIGRATION, OUTBOX_SCHEMA } from "./outbox-table.js";
 export { handleCallback, handleNodeCallback } from "./push-route.js";
 export { send, sendBatch } from "./push-send.js";
+export { Snooze } from "./snooze.js";
 export type { Context, Handler } from "./handler.js";
 export type { OutboxDatabase, OutboxPool, Transaction } from "./outbox-drivers.js";
 export type { Flushed } from "./outbox-relay.js";

@@ -9,7 +9,7 @@ import { retry } from "./retry.js";
 export type Failure = { receiptHandle: string; code: string; error: string };
 /** Why a delivery has failed. With `final`, the message becomes a dead letter if its group keeps them. */
 export type Release = { reason: string; final?: boolean };
-type Fields = Partial<Release> & { visibilityTimeoutSeconds?: number; release?: boolean };
+type Fields = Partial<Release> & { visibilityTimeoutSeconds?: number; release?: boolean; snooze?: boolean };
 export type Leased = Omit<Message, "body">;
 /** How the requests travel. It is asked before each attempt. */
 export type Route = () => Pick<ApiRequest, "exchange" | "nodes">;
@@ -19,8 +19,8 @@ export type Route = () => Pick<ApiRequest, "exchange" | "nodes">;
  * silent node early enough to reach another.
  */
 export async function change(route: Route, group: Group, action: string, messages: Leased[], given: Fields = {}): Promise<Failure[]> {
-  const { final, ...fields } = given;
-  const headers = final ? { "Tercet-Reject": 1 } : {};
+  const { final, snooze, ...fields } = given;
+  const headers = final ? { "Tercet-Reject": 1 } : snooze ? { "Tercet-Snooze": 1 } : {};
   const receiptHandles = messages.map(({ receipt }) => receipt);
   const body = JSON.stringify({ receiptHandles, ...fields });
   try {
@@ -32,7 +32,8 @@ export async function change(route: Route, group: Group, action: string, message
       return request.exchange || request.nodes ? attempt() : leaseLimit.run(attempt);
     });
   } catch (error) {
-    return receiptHandles.map((receiptHandle) => ({ receiptHandle, code: "", error: Object(error).message }));
+    const code = Object(error).code === "unsupported" ? "unsupported" : "";
+    return receiptHandles.map((receiptHandle) => ({ receiptHandle, code, error: Object(error).message }));
   }
 }
 
@@ -42,6 +43,15 @@ export async function extend(route: Route, group: Group, message: Leased, second
   const [failure] = await change(route, group, "extend", [message], { visibilityTimeoutSeconds: seconds, ...ending });
   const left = Math.floor((message.metadata.expiresAt.getTime() - Date.now()) / 1000) - 1;
   return failure?.code === "extend_past_expiry" && left > 0 && left < seconds ? extend(route, group, message, left, release) : failure;
+}
+
+/** Ends a lease without using up a delivery. Where that is refused, as by the gateway, the delivery fails with the same delay. */
+export async function snooze(route: Route, group: Group, message: Leased, seconds: number): Promise<Failure | undefined> {
+  const [failure] = await change(route, group, "extend", [message], { visibilityTimeoutSeconds: seconds, release: true, snooze: true });
+  if (failure?.code !== "unsupported") return failure;
+  const reason = `snoozed for ${seconds} s, which counts as a failure: ${failure.error}`;
+  console.warn(`tercet: message ${message.metadata.messageId} ${reason}`);
+  return extend(route, group, message, seconds, { reason });
 }
 
 const LEASE_ENDED: unknown[] = ["message_not_found", "not_in_flight", "lease_expired", "not_holder"];

@@ -11,6 +11,7 @@ export type Captured = SendOptions & { topic: string; payload: unknown; messageI
 /** Collects the sends of this process until `restore` is called. `cancel` and `reschedule` act on the collected messages. */
 export function captureSends(): { messages: Captured[]; restore: () => void } {
   const messages: Captured[] = [];
+  const cancelled = new Set<string>();
   const earlier = shared.capture;
   const find = (topic: string, id: string): Captured | undefined => messages.find((m) => m.topic === topic && m.messageId === id);
   shared.capture = {
@@ -28,8 +29,19 @@ export function captureSends(): { messages: Captured[]; restore: () => void } {
       else Object.assign(message, typeof when === "number" ? { delaySeconds: when } : { deliverAt: when });
       return true;
     },
-    status(topic, id) {
+    cancel(topic, id, group) {
       const message = find(topic, id);
+      if (!message || delayOf(message)) return false;
+      cancelled.add(`${id} ${group}`);
+      return true;
+    },
+    find(id) {
+      const message = messages.find((m) => m.messageId === id);
+      return message && { topic: message.topic, payload: message.payload, groups: {} };
+    },
+    status(topic, id, group) {
+      const message = find(topic, id);
+      if (message && cancelled.has(`${id} ${group}`)) return { state: "cancelled", deliveries: 0 };
       return { state: !message ? "unknown" : delayOf(message) ? "delayed" : "ready", deliveries: 0 };
     },
   };

@@ -1,7 +1,7 @@
 // A topic's definition, which types its senders and its handlers.
 import { sendMany, sendOne } from "./batcher.js";
 import type { Defaults } from "./build.js";
-import { cancel, reschedule, status } from "./delayed.js";
+import { cancel, reschedule, retryNow, status } from "./delayed.js";
 import type { Status } from "./delayed.js";
 import { checkOptions } from "./handler.js";
 import type { Context, Handler, HandlerOptions } from "./handler.js";
@@ -22,6 +22,13 @@ export type Topic<Input, Output = Input> = {
   sendInTransaction(transaction: Transaction, payload: Input, options?: SendOptions): Promise<void>;
   /** Removes a delayed message. It returns false if the message is already due, or gone. */
   cancel(messageId: string): Promise<boolean>;
+  /**
+   * Cancels a message in one group, whether it is ready, waiting, running or a dead letter. A running handler's signal is aborted
+   * within about 5 seconds. It returns false if the message is delayed, acknowledged, lost or gone.
+   */
+  cancel(messageId: string, group: string): Promise<boolean>;
+  /** Makes a waiting message or a dead letter ready in one group. It returns false if it is delayed, running, finished or gone. */
+  retry(messageId: string, group: string): Promise<boolean>;
   /** Moves a delayed message to a date, or to some seconds from now. It returns false as `cancel` does. */
   reschedule(messageId: string, when: number | Date): Promise<boolean>;
   /** Returns what a consumer group has done with a message. */
@@ -80,7 +87,9 @@ export function defineTopic<Input, Output>(
       checkFields("sendInTransaction", options, SEND_OPTIONS);
       return insert(transaction, name, defaults, () => bodyOf(payload), options);
     },
-    cancel: (messageId) => cancel(name, messageId),
+    // As the callback of `map`, it gets an index.
+    cancel: (messageId: string, group?: string) => cancel(name, messageId, typeof group === "number" ? undefined : group),
+    retry: (messageId, group) => retryNow(name, messageId, group),
     reschedule: (messageId, when) => reschedule(name, messageId, when),
     status: (messageId, group) => status(name, messageId, group),
     handler(group, handle, options = {}) {

@@ -1098,6 +1098,15 @@ function decodeHeader(value) {
     return node_buffer.isUtf8(bytes) ? bytes.toString() : value;
 }
 
+const NAME$1 = "CancelledError";
+/** Returns the reason with which a handler's signal is aborted when its message is cancelled. */
+function cancelledError() {
+    return Object.assign(new Error("the message was cancelled"), { name: NAME$1 });
+}
+function wasCancelled(signal) {
+    return signal.aborted && signal.reason.name === NAME$1;
+}
+
 // Turns a handler's error into the text that Tercet records with the message.
 /** Matches the files that are not the application's: those of Node.js, of packages, and of a copy of this client. */
 const LIBRARY_FILE = /^node:|node_modules[\\/]|lib[\\/]tercet([\\/][\w-]+)?\.\w+$/;
@@ -1152,6 +1161,29 @@ function isFinal(error) {
     return Object(error)[FINAL] === true;
 }
 
+// An application can load several copies of this client, so instanceof would miss some of these.
+const SNOOZE = Symbol.for("tercet.snooze");
+/** No message is kept for longer. */
+const SECONDS_MAX$1 = 366 * 86_400;
+/**
+ * A handler throws this to get its message again after some seconds, as when it has met a rate limit.
+ * That uses up no delivery, and does not raise the backoff. If the message would expire first, it becomes a dead letter.
+ */
+class Snooze extends Error {
+    name = "Snooze";
+    seconds;
+    constructor(seconds) {
+        if (typeof seconds !== "number" || !(seconds >= 0))
+            throw new RangeError("Snooze needs a number of seconds that is not negative");
+        super(`for ${seconds} s`);
+        this.seconds = Math.min(Math.ceil(seconds), SECONDS_MAX$1);
+    }
+}
+Object.defineProperty(Snooze.prototype, SNOOZE, { value: true });
+function isSnooze(error) {
+    return Object(error)[SNOOZE] === true;
+}
+
 // Runs a handler for one leased message, and decides how the lease ends.
 /** Returns the function that ends the lease. It never rejects. */
 async function runJob(handler, message, lease, onStuck) {
@@ -1162,6 +1194,10 @@ async function runJob(handler, message, lease, onStuck) {
         await invoke(call, (context) => handler.run(body, field(head, "Content-Type: ") ?? "", context));
     }
     catch (error) {
+        if (wasCancelled(cancel.signal))
+            return () => lease.release(0, ""); // this frees its key, and retries nothing
+        if (isSnooze(error))
+            return () => lease.snooze(error.seconds);
         console.error(`tercet: delivery ${metadata.deliveryCount} of message ${metadata.messageId} failed:`, error);
         const interrupted = cancel.signal.aborted && cancel.signal.reason.name !== "TimeoutError";
         const retry = interrupted ? { afterSeconds: 0 } : chooseRetry(handler, message, error);
@@ -1170,8 +1206,11 @@ async function runJob(handler, message, lease, onStuck) {
     }
     return lease.acknowledge;
 }
-/** By default, the delay starts at a second and doubles up to five minutes. */
-function chooseRetry({ options }, { metadata }, error) {
+/**
+ * By default, the delay starts at a second and doubles up to five minutes. It is shortened at random by up to a quarter, so that
+ * messages that fail together do not return together. A redrive starts it again.
+ */
+function chooseRetry({ options }, { metadata, head }, error) {
     try {
         const { acknowledge, afterSeconds } = Object(isFinal(error) ? undefined : options.retry?.(error, metadata));
         if (acknowledge === true)
@@ -1182,7 +1221,9 @@ function chooseRetry({ options }, { metadata }, error) {
     catch (failure) {
         console.error("tercet: the retry function failed:", failure);
     }
-    return { afterSeconds: Math.min(2 ** (metadata.deliveryCount - 1), 300) };
+    const attempt = Number(field(head, "Tercet-Attempt: ") ?? metadata.deliveryCount);
+    const seconds = Math.min(2 ** (attempt - 1), 300);
+    return { afterSeconds: seconds - node_crypto.randomInt((seconds >> 2) + 1) };
 }
 
 // The retry loop of every call: sends, the push helper's requests, and the changes of leases and delayed messages.
@@ -1363,9 +1404,9 @@ function required(head, label) {
  * Changes up to 100 leases, and returns those that failed. It keeps trying for the length of a lease, and leaves a
  * silent node early enough to reach another.
  */
-async function change(route, group, action, messages, given = {}) {
-    const { final, ...fields } = given;
-    const headers = final ? { "Tercet-Reject": 1 } : {};
+async function change$1(route, group, action, messages, given = {}) {
+    const { final, snooze, ...fields } = given;
+    const headers = final ? { "Tercet-Reject": 1 } : snooze ? { "Tercet-Snooze": 1 } : {};
     const receiptHandles = messages.map(({ receipt }) => receipt);
     const body = JSON.stringify({ receiptHandles, ...fields });
     try {
@@ -1378,15 +1419,25 @@ async function change(route, group, action, messages, given = {}) {
         });
     }
     catch (error) {
-        return receiptHandles.map((receiptHandle) => ({ receiptHandle, code: "", error: Object(error).message }));
+        const code = Object(error).code === "unsupported" ? "unsupported" : "";
+        return receiptHandles.map((receiptHandle) => ({ receiptHandle, code, error: Object(error).message }));
     }
 }
 /** Hides a message for some seconds, or until just before it expires. With `release`, it also ends the lease. */
 async function extend(route, group, message, seconds, release) {
     const ending = release && { release: true, ...release };
-    const [failure] = await change(route, group, "extend", [message], { visibilityTimeoutSeconds: seconds, ...ending });
+    const [failure] = await change$1(route, group, "extend", [message], { visibilityTimeoutSeconds: seconds, ...ending });
     const left = Math.floor((message.metadata.expiresAt.getTime() - Date.now()) / 1000) - 1;
     return failure?.code === "extend_past_expiry" && left > 0 && left < seconds ? extend(route, group, message, left, release) : failure;
+}
+/** Ends a lease without using up a delivery. Where that is refused, as by the gateway, the delivery fails with the same delay. */
+async function snooze(route, group, message, seconds) {
+    const [failure] = await change$1(route, group, "extend", [message], { visibilityTimeoutSeconds: seconds, release: true, snooze: true });
+    if (failure?.code !== "unsupported")
+        return failure;
+    const reason = `snoozed for ${seconds} s, which counts as a failure: ${failure.error}`;
+    console.warn(`tercet: message ${message.metadata.messageId} ${reason}`);
+    return extend(route, group, message, seconds, { reason });
 }
 const LEASE_ENDED = ["message_not_found", "not_in_flight", "lease_expired", "not_holder"];
 /**
@@ -1460,10 +1511,12 @@ function start() {
 }
 
 // Holds the leases of received messages. One timer renews them all, each after a third of its length.
+// That is at most five seconds, because a renewal is how a worker learns that a message was cancelled.
 //
 // Handlers that block the event loop, one after the other, keep that timer from firing and requests from being sent.
 // So each handler's end checks for that, and then sends its result and the renewals that are due from another thread.
 const RENEWAL_TICK_MS = 100;
+const RENEWAL_INTERVAL_MAX_MS = 5000 - RENEWAL_TICK_MS;
 const BLOCKED_MS = 400;
 const held = new Set();
 const acknowledging = new Map();
@@ -1486,6 +1539,7 @@ function hold(group, message) {
         cancel,
         acknowledge: () => end(lease, acknowledge),
         release: (seconds, reason, final = false) => end(lease, async () => forget(lease, await extend(route, group, message, seconds, { reason, final }))),
+        snooze: (seconds) => end(lease, async () => forget(lease, await snooze(route, group, message, seconds))),
         giveBack: () => end(lease, giveBack),
         handOff: () => tryHandOff(lease),
         isLost: () => lease.lost,
@@ -1515,7 +1569,7 @@ function forget(lease, failure) {
     if (held.size === 0)
         clearInterval(ticker);
     // A message is not found if an earlier attempt has acknowledged it.
-    if (failure && failure.code !== "message_not_found") {
+    if (failure && failure.code !== "message_not_found" && !(lease.lost && wasCancelled(lease.cancel.signal))) {
         console.warn(`tercet: message ${lease.message.metadata.messageId} may be delivered again: ${failure.error}`);
     }
 }
@@ -1540,7 +1594,7 @@ function acknowledge(lease) {
     return batch.done;
 }
 async function acknowledgeAll(group, leases) {
-    const failures = await change(route, group, "acknowledge", leases.map(({ message }) => message));
+    const failures = await change$1(route, group, "acknowledge", leases.map(({ message }) => message));
     for (const lease of leases) {
         let failure = failureOf(lease, failures);
         // Messages with its concurrency key have arrived meanwhile, so the handler has to run again.
@@ -1555,7 +1609,7 @@ function tick() {
     if (!isBlocked()) {
         held.forEach((lease) => {
             if (now - lease.confirmedAt > lease.group.leaseSeconds * 1000)
-                lose(lease, "it could not be renewed in time");
+                lose(lease, () => lostError("it could not be renewed in time"));
         });
     }
     renewDue();
@@ -1565,7 +1619,8 @@ function renewDue(except) {
     const now = performance.now();
     const due = new Map();
     held.forEach((lease) => {
-        if (lease === except || lease.lost || now - lease.renewedAt < (lease.group.leaseSeconds * 1000) / 3)
+        const interval = Math.min((lease.group.leaseSeconds * 1000) / 3, RENEWAL_INTERVAL_MAX_MS);
+        if (lease === except || lease.lost || now - lease.renewedAt < interval)
             return;
         lease.renewedAt = now;
         if (!due.get(lease.group)?.push(lease))
@@ -1578,20 +1633,23 @@ function renewDue(except) {
 }
 async function renew(group, leases) {
     const messages = leases.map(({ message }) => message);
-    const failures = await change(route, group, "extend", messages, { visibilityTimeoutSeconds: group.leaseSeconds });
+    const failures = await change$1(route, group, "extend", messages, { visibilityTimeoutSeconds: group.leaseSeconds });
     leases.forEach(async (lease) => {
         let failure = failureOf(lease, failures);
         if (failure?.code === "extend_past_expiry")
             failure = await extend(route, group, lease.message, group.leaseSeconds);
         if (!failure || failure.code === "extend_past_expiry")
             lease.confirmedAt = performance.now();
+        else if (failure.code === "cancelled")
+            lose(lease, cancelledError);
         else if (failure.code)
-            lose(lease, failure.error);
+            lose(lease, () => lostError(failure.error));
     });
 }
-function lose(lease, why) {
+const lostError = (why) => new Error(`the lease is lost: ${why}`);
+function lose(lease, reason) {
     if (!lease.lost && !lease.ended)
-        lease.cancel.abort(new Error(`the lease is lost: ${why}`));
+        lease.cancel.abort(reason());
     lease.lost = true;
 }
 function failureOf({ message }, failures) {
@@ -2226,8 +2284,9 @@ async function storeNext(path, batches, ordered, attempts) {
     let failure;
     batch.forEach((pending, i) => {
         const result = (results?.[i] ?? error);
+        // Only an earlier attempt can have had a generated key.
         if (!(result instanceof TercetError))
-            return pending.resolve(result);
+            return pending.resolve(pending.message.generated ? { messageId: result.messageId } : result);
         pending.uncertain ||= result.outcome === "unknown";
         if (!result.retryable)
             return fail([pending], result);
@@ -2305,9 +2364,9 @@ function parseResults(data, count, copied) {
     return parsed;
 }
 function parseResult(result) {
-    const { messageId, deferred, status, statusCode, code, error, hint = "" } = result;
+    const { messageId, duplicate, deferred, status, statusCode, code, error, hint = "" } = result;
     if (typeof messageId === "string" && messageId)
-        return { messageId };
+        return duplicate ? { messageId, duplicate: true } : { messageId };
     if (deferred || status === "deferred")
         return { messageId: null };
     if (status !== "failed")
@@ -2403,6 +2462,117 @@ async function flush(queue) {
         else if (queue.inFlight === 0)
             queues.delete(queue.name);
     });
+}
+
+// Finds, cancels, retries and reschedules a message by its ID.
+const STATES = ["delayed", "ready", "leased", "waiting", "parked", "acknowledged", "cancelled", "lost", "replaced"];
+const NOT_FOUND = ["message_not_found", "topic_not_found"];
+function statusOf({ state, deliveries = 0, lastError, firstError }) {
+    return { state: STATES.includes(state) ? state : "unknown", deliveries, ...(lastError && { lastError }), ...(firstError && { firstError }) };
+}
+async function status(topic, messageId, group) {
+    checkGroup("status", group);
+    const path = messagePath(topic, messageId);
+    if (shared.capture)
+        return shared.capture.status(topic, messageId, group);
+    const timeline = await read(path);
+    if (!timeline)
+        return { state: "unknown", deliveries: 0 };
+    return statusOf(timeline.groups.find((g) => g.group === group) ?? timeline);
+}
+/** Looks for a message in the topics that the token may receive from. A preview finds only its own messages. */
+async function findMessage(messageId) {
+    const path = `/v1/messages/${idSegment(messageId)}`;
+    if (shared.capture)
+        return shared.capture.find(messageId);
+    const timeline = await read(path);
+    if (!timeline?.topic.startsWith(previewPrefix()))
+        return undefined;
+    return {
+        topic: timeline.topic.slice(previewPrefix().length),
+        payload: timeline.body === undefined ? undefined : payloadOf(Buffer.from(timeline.body, "base64"), timeline.contentType),
+        groups: Object.fromEntries(timeline.groups.map((g) => [g.group, statusOf(g)])),
+    };
+}
+// The message may be wanted because it cannot be parsed, so that must not throw.
+function payloadOf(body, contentType) {
+    if (/^text\//i.test(contentType))
+        return body.toString();
+    try {
+        return /json/i.test(contentType) ? JSON.parse(body.toString()) : body;
+    }
+    catch {
+        return body;
+    }
+}
+async function read(path) {
+    try {
+        return await call({ method: "GET", path }, (body) => JSON.parse(body.toString()));
+    }
+    catch (error) {
+        if (error instanceof TercetError && NOT_FOUND.includes(error.code))
+            return undefined;
+        throw error;
+    }
+}
+async function cancel(topic, messageId, group) {
+    if (group !== undefined) {
+        const path = `${groupMessagePath("cancel", topic, messageId, group)}/cancel`;
+        return shared.capture?.cancel(topic, messageId, group) ?? change({ path });
+    }
+    const path = messagePath(topic, messageId);
+    return shared.capture?.reschedule(topic, messageId) ?? change({ method: "DELETE", path });
+}
+async function retryNow(topic, messageId, group) {
+    const path = `${groupMessagePath("retry", topic, messageId, group)}/retry`;
+    return shared.capture ? shared.capture.status(topic, messageId, group).state === "ready" : change({ path });
+}
+async function reschedule(topic, messageId, when) {
+    const path = messagePath(topic, messageId);
+    if (!Number.isFinite(when?.valueOf()))
+        throw new TypeError("reschedule needs a number of seconds or a Date");
+    const body = JSON.stringify({ delaySeconds: delayOf(typeof when === "number" ? { delaySeconds: when } : { deliverAt: when }) });
+    return shared.capture?.reschedule(topic, messageId, when) ?? change({ method: "PATCH", path, body });
+}
+async function change(request) {
+    try {
+        return await call(request, (_, reply) => {
+            if (reply.status !== 204)
+                throw new Error(`unexpected HTTP ${reply.status}`);
+            return true;
+        });
+    }
+    catch (error) {
+        // After an unknown outcome, an earlier attempt may be the reason why the message is in another state.
+        if (error instanceof TercetError && error.outcome === "none" && [...NOT_FOUND, "conflict"].includes(error.code))
+            return false;
+        throw error;
+    }
+}
+function call(request, parse) {
+    // After the copy of a reschedule, the first request could still arrive, and undo a later reschedule.
+    const repeatable = request.method !== "PATCH";
+    return retry(RETRY_SECONDS, (attempts) => sendLimit.run((since) => {
+        const deadline = attempts.deadline(since);
+        return post(repeatable ? { ...request, repeatable, deadline } : request, parse);
+    }, attempts));
+}
+function messagePath(topic, messageId) {
+    return `/v1/topics/${topicSegment(topic)}/messages/${idSegment(messageId)}`;
+}
+function groupMessagePath(caller, topic, messageId, group) {
+    checkGroup(caller, group);
+    return `/v1/topics/${topicSegment(topic)}/groups/${encodeURIComponent(group)}/messages/${idSegment(messageId)}`;
+}
+function checkGroup(caller, group) {
+    if (typeof group !== "string" || /^\.*$/.test(group))
+        throw new TypeError(`${caller} needs a message's ID and a group`);
+}
+// An ID may come from the application's user, and ".." would turn a cancellation into the deletion of the topic.
+function idSegment(messageId) {
+    if (typeof messageId !== "string" || /^\.*$|\//.test(messageId))
+        throw new TypeError(`${JSON.stringify(messageId)} is not a message's ID`);
+    return encodeURIComponent(messageId);
 }
 
 // The outbox table and its statements. Python's outbox_table.py has the same, and either relays the other's rows.
@@ -2868,69 +3038,6 @@ class Relay {
     }
 }
 
-// Finds, cancels and reschedules a message by its ID.
-const STATES = ["delayed", "ready", "leased", "waiting", "parked", "acknowledged", "lost", "replaced"];
-const NOT_FOUND = ["message_not_found", "topic_not_found"];
-async function status(topic, messageId, group) {
-    if (typeof group !== "string" || !group)
-        throw new TypeError("status needs a message's ID and a group");
-    const path = messagePath(topic, messageId);
-    if (shared.capture)
-        return shared.capture.status(topic, messageId);
-    try {
-        return await call({ method: "GET", path }, (body) => {
-            const timeline = JSON.parse(body.toString());
-            const { state, deliveries = 0, lastError } = timeline.groups.find((g) => g.group === group) ?? timeline;
-            return { state: STATES.includes(state) ? state : "unknown", deliveries, ...(lastError && { lastError }) };
-        });
-    }
-    catch (error) {
-        if (error instanceof TercetError && NOT_FOUND.includes(error.code))
-            return { state: "unknown", deliveries: 0 };
-        throw error;
-    }
-}
-async function cancel(topic, messageId) {
-    const path = messagePath(topic, messageId);
-    return shared.capture?.reschedule(topic, messageId) ?? changeDelayed({ method: "DELETE", path });
-}
-async function reschedule(topic, messageId, when) {
-    const path = messagePath(topic, messageId);
-    if (!Number.isFinite(when?.valueOf()))
-        throw new TypeError("reschedule needs a number of seconds or a Date");
-    const body = JSON.stringify({ delaySeconds: delayOf(typeof when === "number" ? { delaySeconds: when } : { deliverAt: when }) });
-    return shared.capture?.reschedule(topic, messageId, when) ?? changeDelayed({ method: "PATCH", path, body });
-}
-async function changeDelayed(request) {
-    try {
-        return await call(request, (_, reply) => {
-            if (reply.status !== 204)
-                throw new Error(`unexpected HTTP ${reply.status}`);
-            return true;
-        });
-    }
-    catch (error) {
-        // After an unknown outcome, an earlier attempt may be the reason why the message is no longer delayed.
-        if (error instanceof TercetError && error.outcome === "none" && [...NOT_FOUND, "conflict"].includes(error.code))
-            return false;
-        throw error;
-    }
-}
-function call(request, parse) {
-    // After the copy of a reschedule, the first request could still arrive, and undo a later reschedule.
-    const repeatable = request.method !== "PATCH";
-    return retry(RETRY_SECONDS, (attempts) => sendLimit.run((since) => {
-        const deadline = attempts.deadline(since);
-        return post(repeatable ? { ...request, repeatable, deadline } : request, parse);
-    }, attempts));
-}
-// An ID may come from the application's user, and ".." would turn a cancellation into the deletion of the topic.
-function messagePath(topic, messageId) {
-    if (typeof messageId !== "string" || /^\.*$|\//.test(messageId))
-        throw new TypeError(`${JSON.stringify(messageId)} is not a message's ID`);
-    return `/v1/topics/${topicSegment(topic)}/messages/${encodeURIComponent(messageId)}`;
-}
-
 // Refuses at the call what the cluster would refuse after the commit, whatever the topic's settings are.
 const DEBOUNCE_KEY = "tercet-debounce-key";
 const MAX_WAIT = "tercet-debounce-max-wait-seconds";
@@ -3058,7 +3165,9 @@ function defineTopic(defaults, name, schema, topicOptions = {}) {
             checkFields("sendInTransaction", options, SEND_OPTIONS);
             return insert(transaction, name, defaults, () => bodyOf(payload), options);
         },
-        cancel: (messageId) => cancel(name, messageId),
+        // As the callback of `map`, it gets an index.
+        cancel: (messageId, group) => cancel(name, messageId, typeof group === "number" ? undefined : group),
+        retry: (messageId, group) => retryNow(name, messageId, group),
         reschedule: (messageId, when) => reschedule(name, messageId, when),
         status: (messageId, group) => status(name, messageId, group),
         handler(group, handle, options = {}) {
@@ -3182,9 +3291,11 @@ exports.OUTBOX_SCHEMA = OUTBOX_SCHEMA;
 exports.RETENTION = RETENTION;
 exports.RETRY_SECONDS = RETRY_SECONDS;
 exports.Scheduler = Scheduler;
+exports.Snooze = Snooze;
 exports.TercetError = TercetError;
 exports.addHeader = addHeader;
 exports.building = building;
+exports.cancelledError = cancelledError;
 exports.checkOptions = checkOptions;
 exports.decodeHeader = decodeHeader;
 exports.defaultURL = defaultURL;
@@ -3193,11 +3304,13 @@ exports.delayOf = delayOf;
 exports.exchange = exchange;
 exports.extend = extend;
 exports.field = field;
+exports.findMessage = findMessage;
 exports.flushOutbox = flushOutbox;
 exports.fromJSON = fromJSON;
 exports.handOffRequest = handOffRequest;
 exports.invoke = invoke;
 exports.isFinal = isFinal;
+exports.isSnooze = isSnooze;
 exports.isUntrusted = isUntrusted;
 exports.leaseLimit = leaseLimit;
 exports.nodeURLs = nodeURLs;
@@ -3217,6 +3330,7 @@ exports.sendOne = sendOne;
 exports.setHooks = setHooks;
 exports.shared = shared;
 exports.shorten = shorten;
+exports.snooze = snooze;
 exports.splitURLs = splitURLs;
 exports.stackFrames = stackFrames;
 exports.storedHeaders = storedHeaders;
@@ -3225,5 +3339,7 @@ exports.toJSON = toJSON;
 exports.token = token;
 exports.topic = topic;
 exports.topicPath = topicPath;
+exports.topicSegment = topicSegment;
+exports.wasCancelled = wasCancelled;
 exports.withPrivateCA = withPrivateCA;
 exports.writeFrames = writeFrames;

@@ -3,7 +3,7 @@
 
 import { MessageMetadata, QueueClient, SendOptions, SendResult, BatchSendMessage, BatchSendOptions, BatchSendResult, ReceiveOptions, ReceiveResult } from '@vercel/queue';
 import { Context, Handler, Schema, TopicOptions, Topic } from './client.js';
-export { BatchError, FinalError, Flushed, OUTBOX_MIGRATION, OUTBOX_SCHEMA, OutboxDatabase, OutboxPool, TercetError, Transaction, flushOutbox, setHooks } from './client.js';
+export { BatchError, FinalError, Flushed, OUTBOX_MIGRATION, OUTBOX_SCHEMA, OutboxDatabase, OutboxPool, Snooze, TercetError, Transaction, findMessage, flushOutbox, setHooks } from './client.js';
 import { IncomingMessage, ServerResponse } from 'node:http';
 
 type CallbackOptions = (Parameters<QueueClient["handleCallback"]>[1] & {

@@ -232,6 +232,16 @@ function checkCopiedBatch(body, reply, copied) {
         client.parseResults(body, results.length, copied);
     return reply;
 }
+const globalDispatcher = () => Object(globalThis)[Symbol.for("undici.globalDispatcher.2")];
+/** The application's own dispatcher, without HTTP/2, whose one connection would stay in use after it has gone dead. */
+const http1 = {
+    get isMockActive() {
+        return globalDispatcher().isMockActive ?? false;
+    },
+    dispatch: (options, handler) => globalDispatcher().dispatch({ ...options, allowH2: false }, handler),
+};
+/** `fetch` prefers HTTP/2 from undici 8, which Node.js 26 has. */
+const fetchOptions = () => (parseInt(process.versions.undici ?? "") >= 8 ? { dispatcher: http1 } : {});
 /** Uses `fetch`, as the SDK does, because an application may have given it a proxy, a CA or a mock. */
 async function exchangeByFetch(request) {
     const { url, method, headers, body, timeoutSeconds, controls, background } = request;
@@ -254,7 +264,8 @@ async function exchangeByFetch(request) {
             controls.idleTicks = (controls.idleTicks ?? 0) - 10 * seconds;
     });
     try {
-        const response = await fetch(url, { method, headers, body: body.length > 0 ? new Uint8Array(body) : null, signal: timeout.signal });
+        const content = body.length > 0 ? new Uint8Array(body) : null;
+        const response = await fetch(url, { method, headers, body: content, signal: timeout.signal, ...fetchOptions() });
         const fields = {};
         response.headers.forEach((value, name) => (fields[name] = value));
         clearTimeout(timer); // a large message may take long to arrive
@@ -277,6 +288,8 @@ function toResponse({ status, headers, body }) {
 //
 // Tercet takes a proxy's timeout for a failure unless the handler has extended its lease, which @vercel/queue may not
 // do for a minute. After that timeout no response reaches Tercet, so the handler has to report a failure itself.
+//
+// Tercet itself closes the push of a cancelled message. So a closed push is the time to ask whether that has happened.
 /** A handler that runs for longer than this may be cut off. */
 const MOMENT_MS = 1000;
 /** The limit for a lease, and for a release that records its cause. */
@@ -284,6 +297,16 @@ const LEASE_SECONDS_MAX = 3600;
 /** The response waits for these requests, so they are retried only briefly. */
 const BRIEF_RETRY_SECONDS = 6;
 const route = () => ({ nodes: pushNodes() });
+async function isCancelled({ topic, name }, { metadata }) {
+    try {
+        const response = await callTercet(`/v1/topics/${client.topicSegment(topic)}/messages/${encodeURIComponent(metadata.messageId)}`);
+        const { groups = [] } = JSON.parse(await response.text());
+        return groups.some(({ group, state }) => group === name && state === "cancelled");
+    }
+    catch {
+        return false; // the handler runs on, as after a proxy's timeout
+    }
+}
 class PushLease {
     began = performance.now();
     push;
@@ -295,7 +318,7 @@ class PushLease {
         this.message = message;
         this.group = { topic: topicName, name: consumerGroup, leaseSeconds: BRIEF_RETRY_SECONDS, deploymentId: undefined };
     }
-    async during(run) {
+    async during(closed, run) {
         // Both times are from the node's clock. A push without a deadline has no body, and its receive has taken the lease.
         const seconds = Date.parse(this.push.get("ce-vqsvisibilitydeadline") ?? "") / 1000 - Number(this.push.get("webhook-timestamp"));
         let extending;
@@ -304,13 +327,30 @@ class PushLease {
             if (seconds > 0)
                 extending = client.extend(route, this.group, this.message, Math.min(Math.ceil(seconds) + 10, LEASE_SECONDS_MAX));
         }, MOMENT_MS);
+        const cancel = new AbortController();
+        const onClose = async () => {
+            const cancelled = await isCancelled(this.group, this.message);
+            if (cancelled)
+                cancel.abort(client.cancelledError());
+        };
+        closed?.addEventListener("abort", onClose);
         try {
-            await run();
+            await run(cancel);
+        }
+        catch (error) {
+            if (!client.wasCancelled(cancel.signal))
+                throw error; // the SDK's acknowledgement frees the key, and counts nothing
         }
         finally {
+            closed?.removeEventListener("abort", onClose);
             clearTimeout(timer);
             await extending; // otherwise it could overwrite the delay of a retry
         }
+    }
+    /** Snoozes the message, unless the response can be trusted to arrive. */
+    async reportSnooze(seconds) {
+        if (performance.now() - this.began >= MOMENT_MS)
+            await client.snooze(route, this.group, this.message, seconds);
     }
     /** Releases the message, by default with the subscription's delay, unless the response can be trusted to arrive. */
     async reportFailure(release, afterSeconds = Number(this.push.get("tercet-retry-after-seconds") ?? NaN)) {
@@ -350,7 +390,7 @@ class ReportingTransport extends queue.JsonTransport {
 function pushHandler(handler, options) {
     let sdk;
     let lastSucceeded = false;
-    return async (headers, body) => {
+    return async (headers, body, closed) => {
         if (!body)
             return failure(413, "the request is too large");
         const unsigned = signatureProblem(headers, body);
@@ -369,11 +409,13 @@ function pushHandler(handler, options) {
             if (denied)
                 return failure(500, denied);
             sdk ??= sdkHandler(handler, typeof handler === "function" ? options : { ...handler.options, ...options });
-            const push = { headers, details: pushedDetails(headers), errors: [] };
+            const push = { headers, closed, details: pushedDetails(headers), errors: [] };
             const response = await pushes.run(push, sdk, request());
             lastSucceeded = response.ok && push.errors.length === 0;
             if (push.errors.length === 0)
                 return response;
+            if (client.isSnooze(push.errors[0]))
+                return await snoozed(push, push.errors[0].seconds);
             const cause = await describeBriefly(push.errors[0]);
             const { afterSeconds, acknowledge, experimental_handoff: handoff } = Object(push.directive);
             const final = client.isFinal(push.errors[0]);
@@ -390,6 +432,10 @@ function pushHandler(handler, options) {
         }
     };
 }
+async function snoozed(push, seconds) {
+    await push.lease?.reportSnooze(seconds);
+    return Response.json({ status: "snoozed" }, { status: 202, headers: { "Tercet-Snooze-Seconds": String(seconds) } });
+}
 function sdkHandler(handler, options = {}) {
     // In development, the application's own QueueClient can call the handler without a push.
     const current = () => pushes.getStore() ?? { headers: new Headers(), details: pushedDetails(new Headers()), errors: [] };
@@ -402,11 +448,11 @@ function sdkHandler(handler, options = {}) {
         const { receipt, contentType, headers } = push.details;
         const run = (context) => typeof handler === "function" ? handler(payload, context) : handler.run(payload, contentType, context);
         push.lease ??= new PushLease(push.headers, { receipt, metadata });
-        return push.lease.during(() => client.invoke({ metadata, headers, cancel: new AbortController(), timeoutSeconds: options.timeoutSeconds }, run));
+        return push.lease.during(push.closed, (cancel) => client.invoke({ metadata, headers, cancel, timeoutSeconds: options.timeoutSeconds }, run));
     });
     const retry = withoutPrefix((error, metadata) => {
         current().errors.push(error);
-        return (current().directive = client.isFinal(error) ? undefined : options.retry?.(error, metadata));
+        return (current().directive = client.isFinal(error) || client.isSnooze(error) ? undefined : options.retry?.(error, metadata));
     });
     // In development, the SDK warns here that the route needs a trigger in vercel.json. That would be wrong: Tercet reads
     // tercet.triggers.json, and Vercel removes the public URL of a route with a trigger.
@@ -450,7 +496,7 @@ function handleCallback(handler, options) {
     const handle = pushHandler(handler, options);
     return async (input) => {
         const request = "request" in input ? input.request : input;
-        return handle(request.headers, await readBody((request.body ?? [])));
+        return handle(request.headers, await readBody((request.body ?? [])), request.signal);
     };
 }
 /** `handleCallback` for Express, Fastify and the Pages Router. */
@@ -458,6 +504,9 @@ function handleNodeCallback(handler, options) {
     const handle = pushHandler(handler, options);
     return async (req, res) => {
         let response;
+        const closed = new AbortController();
+        if ("once" in res)
+            res.once("close", () => closed.abort());
         try {
             const headers = new Headers();
             for (const [name, value] of Object.entries(req.headers)) {
@@ -465,14 +514,14 @@ function handleNodeCallback(handler, options) {
                     headers.set(name, String(value));
             }
             if (Buffer.isBuffer(req.body))
-                response = await handle(headers, req.body);
+                response = await handle(headers, req.body, closed.signal);
             else if ("readableDidRead" in req && !req.readableDidRead)
-                response = await handle(headers, await readBody(req));
+                response = await handle(headers, await readBody(req), closed.signal);
             else {
                 // A parsed body passes only if JSON.stringify restores the signed bytes, as it does for the messages of send.
                 const body = Buffer.from(JSON.stringify(req.body) ?? "");
                 const altered = body.length !== Number(headers.get("content-length"));
-                response = await handle(headers, body);
+                response = await handle(headers, body, closed.signal);
                 if (response.status === 401 && altered && signatureProblem(headers, body).includes("not signed")) {
                     response = failure(500, "the signature needs the raw body: mount this route before express.json(), or set bodyParser: false");
                 }
@@ -597,7 +646,9 @@ exports.BatchError = client.BatchError;
 exports.FinalError = client.FinalError;
 exports.OUTBOX_MIGRATION = client.OUTBOX_MIGRATION;
 exports.OUTBOX_SCHEMA = client.OUTBOX_SCHEMA;
+exports.Snooze = client.Snooze;
 exports.TercetError = client.TercetError;
+exports.findMessage = client.findMessage;
 exports.flushOutbox = client.flushOutbox;
 exports.setHooks = client.setHooks;
 exports.handleCallback = handleCallback;

@@ -8,6 +8,7 @@ const client = require('./client.js');
 /** Collects the sends of this process until `restore` is called. `cancel` and `reschedule` act on the collected messages. */
 function captureSends() {
     const messages = [];
+    const cancelled = new Set();
     const earlier = client.shared.capture;
     const find = (topic, id) => messages.find((m) => m.topic === topic && m.messageId === id);
     client.shared.capture = {
@@ -28,8 +29,21 @@ function captureSends() {
                 Object.assign(message, typeof when === "number" ? { delaySeconds: when } : { deliverAt: when });
             return true;
         },
-        status(topic, id) {
+        cancel(topic, id, group) {
             const message = find(topic, id);
+            if (!message || client.delayOf(message))
+                return false;
+            cancelled.add(`${id} ${group}`);
+            return true;
+        },
+        find(id) {
+            const message = messages.find((m) => m.messageId === id);
+            return message && { topic: message.topic, payload: message.payload, groups: {} };
+        },
+        status(topic, id, group) {
+            const message = find(topic, id);
+            if (message && cancelled.has(`${id} ${group}`))
+                return { state: "cancelled", deliveries: 0 };
             return { state: !message ? "unknown" : client.delayOf(message) ? "delayed" : "ready", deliveries: 0 };
         },
     };

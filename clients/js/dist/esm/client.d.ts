@@ -20,7 +20,10 @@ type Context = Metadata & {
     key: string | undefined;
     /** For a schedule's message, the time at which it was due. */
     dueAt: Date | undefined;
-    /** Aborted at the time limit, when a worker loses the lease, and when a stopping worker cannot wait any longer. */
+    /**
+     * Aborted at the time limit, when a worker loses the lease, and when a stopping worker cannot wait any longer.
+     * If the message is cancelled, its reason has the name "CancelledError".
+     */
     signal: AbortSignal;
 };
 type Retry = {
@@ -35,7 +38,7 @@ type HandlerOptions = {
     concurrency?: number;
     /** The lease: how long a message stays hidden after its worker has crashed. */
     visibilityTimeoutSeconds?: number;
-    /** Overrides the backoff. It is not called for a `FinalError`. */
+    /** Overrides the backoff. It is not called for a `FinalError` or a `Snooze`. */
     retry?: (error: unknown, metadata: Metadata) => Retry | void;
     /** Receives only this deployment's messages. */
     deploymentId?: string;
@@ -82,9 +85,14 @@ declare class TercetError extends Error {
     hint: string;
 }
 
-/** A message that another region has deferred has no ID yet. */
 type Sent = {
+    /** A message that another region has deferred has no ID yet. */
     messageId: string | null;
+    /**
+     * Set if an earlier message has the same `idempotencyKey`, so that this one will not be delivered.
+     * After a failover, that may be the call's own first attempt.
+     */
+    duplicate?: true;
 };
 
 /** Some messages of a `sendBatch` have failed. `results` has the ID or the error of each message, in order. */
@@ -93,6 +101,25 @@ declare class BatchError extends Error {
     constructor(results: (Sent | Error)[]);
 }
 
+declare const STATES: readonly ["delayed", "ready", "leased", "waiting", "parked", "acknowledged", "cancelled", "lost", "replaced"];
+type Status = {
+    /** "unknown" if the cluster no longer has the message, or cannot tell what the group did with it. */
+    state: (typeof STATES)[number] | "unknown";
+    deliveries: number;
+    lastError?: string;
+    /** The earliest error, if that is another. */
+    firstError?: string;
+};
+type Found = {
+    topic: string;
+    /** A JSON body parsed, a text as a string, and any other as a Buffer. It is undefined above 1 MiB, and if the message was replaced. */
+    payload: unknown;
+    /** The message's status in each group of its topic. */
+    groups: Record<string, Status>;
+};
+/** Looks for a message in the topics that the token may receive from. A preview finds only its own messages. */
+declare function findMessage(messageId: string): Promise<Found | undefined>;
+
 /**
  * A handler throws this if no retry can help. Its message becomes a dead letter at once.
  * In a group without dead letters, it is an ordinary failure.
@@ -100,14 +127,6 @@ declare class BatchError extends Error {
 declare class FinalError extends Error {
     name: string;
 }
-
-declare const STATES: readonly ["delayed", "ready", "leased", "waiting", "parked", "acknowledged", "lost", "replaced"];
-type Status = {
-    /** "unknown" if the cluster no longer has the message, or cannot tell what the group did with it. */
-    state: (typeof STATES)[number] | "unknown";
-    deliveries: number;
-    lastError?: string;
-};
 
 type Hooks = {
     /** Runs around each `send` and `sendBatch`. What it adds to `headers` goes with each message. */
@@ -211,6 +230,16 @@ type Flushed = {
 /** Sends the rows that were committed before the call. It throws after 15 s without progress, and the rest stay. */
 declare function flushOutbox(database: OutboxDatabase): Promise<Flushed & void>;
 
+/**
+ * A handler throws this to get its message again after some seconds, as when it has met a rate limit.
+ * That uses up no delivery, and does not raise the backoff. If the message would expire first, it becomes a dead letter.
+ */
+declare class Snooze extends Error {
+    name: string;
+    readonly seconds: number;
+    constructor(seconds: number);
+}
+
 type Issue = {
     readonly message: string;
     readonly path?: readonly (PropertyKey | {
@@ -246,6 +275,13 @@ type Topic<Input, Output = Input> = {
     sendInTransaction(transaction: Transaction, payload: Input, options?: SendOptions): Promise<void>;
     /** Removes a delayed message. It returns false if the message is already due, or gone. */
     cancel(messageId: string): Promise<boolean>;
+    /**
+     * Cancels a message in one group, whether it is ready, waiting, running or a dead letter. A running handler's signal is aborted
+     * within about 5 seconds. It returns false if the message is delayed, acknowledged, lost or gone.
+     */
+    cancel(messageId: string, group: string): Promise<boolean>;
+    /** Makes a waiting message or a dead letter ready in one group. It returns false if it is delayed, running, finished or gone. */
+    retry(messageId: string, group: string): Promise<boolean>;
     /** Moves a delayed message to a date, or to some seconds from now. It returns false as `cancel` does. */
     reschedule(messageId: string, when: number | Date): Promise<boolean>;
     /** Returns what a consumer group has done with a message. */
@@ -284,5 +320,5 @@ type WorkerOptions = {
 /** Runs the handlers until SIGTERM or SIGINT, and then ends the process. */
 declare function runWorker(handlers: readonly Handler[], options?: WorkerOptions): Promise<void>;
 
-export { BatchError, FinalError, OUTBOX_MIGRATION, OUTBOX_SCHEMA, TercetError, flushOutbox, runWorker, setHooks, topic };
-export type { Context, Flushed, Handler, HandlerOptions, Hooks, Metadata, OutboxDatabase, OutboxPool, Retry, Schema, SendOptions, Sent, Status, Topic, TopicOptions, Transaction, WorkerOptions };
+export { BatchError, FinalError, OUTBOX_MIGRATION, OUTBOX_SCHEMA, Snooze, TercetError, findMessage, flushOutbox, runWorker, setHooks, topic };
+export type { Context, Flushed, Found, Handler, HandlerOptions, Hooks, Metadata, OutboxDatabase, OutboxPool, Retry, Schema, SendOptions, Sent, Status, Topic, TopicOptions, Transaction, WorkerOptions };

@@ -10,7 +10,8 @@ A preview that shares no cluster with production sets TERCET_OWN_CLUSTER=true.
 """
 
 from .client import TercetError
-from .failure import FinalError
+from .failure import FinalError, Snooze
+from .find import find_message, find_message_async
 from .handler import subscribe
 from .hooks import set_hooks
 from .message import Message
@@ -22,8 +23,9 @@ from .outbox import (
 )
 from .outbox_relay import Flushed, RefusedRow
 from .outbox_table import OUTBOX_MIGRATION, OUTBOX_SCHEMA
+from .publish import MessageID
 from .sender import send, send_async
-from .status import Status
+from .status import Found, Status
 from .topic import BatchError, BatchItem, Topic
 
 __all__ = [
@@ -33,11 +35,16 @@ __all__ = [
     "BatchItem",
     "FinalError",
     "Flushed",
+    "Found",
     "Message",
+    "MessageID",
     "RefusedRow",
+    "Snooze",
     "Status",
     "TercetError",
     "Topic",
+    "find_message",
+    "find_message_async",
     "flush_outbox",
     "flush_outbox_async",
     "send",

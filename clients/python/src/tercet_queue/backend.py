@@ -7,19 +7,19 @@ from concurrent.futures import Future, TimeoutError
 from contextlib import suppress
 
 from .batcher import batcher
-from .client import Backoff, TercetError, admin_path, client
+from .client import Backoff, TercetError, admin_path, client, full_name, segment
 from .outage import outage
 from .outbox_insert import insert, insert_async
 from .outbox_relay import Flushed, Relay
 from .outgoing import Delay, Outgoing, delay_seconds
-from .publish import Result, Results, store_in_order
-from .status import Status, parse_status
+from .publish import MessageID, Result, Results, store_in_order
+from .status import Found, Status, parse_found, parse_status
 
 NOT_FOUND = ("message_not_found", "topic_not_found")
 
 
 class Backend:
-    def send(self, message: Outgoing) -> str | None:
+    def send(self, message: Outgoing) -> MessageID | None:
         backoff = Backoff()
         result = batcher().submit(message, may_block=True).result()
         while isinstance(result, TercetError):
@@ -31,7 +31,7 @@ class Backend:
             result = future.result()
         return result
 
-    async def send_async(self, message: Outgoing) -> str | None:
+    async def send_async(self, message: Outgoing) -> MessageID | None:
         backoff = Backoff()
         result = await asyncio.wrap_future(batcher().submit(message, may_block=False))
         while isinstance(result, TercetError):
@@ -59,11 +59,28 @@ class Backend:
         return Relay(database, threading.Event()).flush()
 
     def cancel(self, topic: str, message_id: str) -> bool:
-        return _change_delayed("DELETE", topic, message_id, None)
+        return _change("DELETE", admin_path(topic, "messages", message_id))
+
+    def cancel_in_group(self, topic: str, message_id: str, group: str) -> bool:
+        return _change("POST", _job_path(topic, message_id, group) + "/cancel")
+
+    def retry(self, topic: str, message_id: str, group: str) -> bool:
+        return _change("POST", _job_path(topic, message_id, group) + "/retry")
+
+    def find(self, message_id: str) -> Found | None:
+        path = "/v1" + segment("messages", message_id)
+        try:
+            return client().request(
+                "GET", path, lambda m: parse_found(m, full_name(""))
+            )
+        except TercetError as error:
+            if error.code in NOT_FOUND:
+                return None
+            raise
 
     def reschedule(self, topic: str, message_id: str, delay: Delay) -> bool:
         body = {"delaySeconds": delay_seconds(delay)}
-        return _change_delayed("PATCH", topic, message_id, body)
+        return _change("PATCH", admin_path(topic, "messages", message_id), body)
 
     def status(self, topic: str, message_id: str, group: str) -> Status:
         path = admin_path(topic, "messages", message_id)
@@ -81,8 +98,11 @@ def _give_up_if_queued(retry: Future[Result], last: TercetError) -> None:
         raise last
 
 
-def _change_delayed(method: str, topic: str, message_id: str, body: object) -> bool:
-    path = admin_path(topic, "messages", message_id)
+def _job_path(topic: str, message_id: str, group: str) -> str:
+    return admin_path(topic, "groups", group) + segment("messages", message_id)
+
+
+def _change(method: str, path: str, body: object = None) -> bool:
     # After the copy of a reschedule, the first request could still undo a later one.
     copies = method != "PATCH"
     try:

@@ -376,11 +376,15 @@ def topic_path(topic: str) -> str:
     return f"/api/v3/topic/{quote(full_name(topic), safe='')}"
 
 
-def admin_path(topic: str, collection: str, name: str) -> str:
+def segment(collection: str, name: str) -> str:
+    """Return the part of a path that names a message or a group."""
     if not isinstance(name, str) or not name.strip("."):  # would name another resource
         raise ValueError(f"{name!r} cannot identify one of a topic's {collection}")
-    parts = full_name(topic), collection, name
-    return "/v1/topics/" + "/".join(quote(part, safe="") for part in parts)
+    return f"/{collection}/{quote(name, safe='')}"
+
+
+def admin_path(topic: str, collection: str, name: str) -> str:
+    return f"/v1/topics/{quote(full_name(topic), safe='')}{segment(collection, name)}"
 
 
 def group_path(topic: str, group: str) -> str:

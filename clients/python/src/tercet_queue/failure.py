@@ -1,9 +1,12 @@
 """Describes a handler's exception in one line, which Tercet keeps with the message."""
 
+import math
 import os
 import traceback
+from datetime import timedelta
 
 REASON_BYTES_MAX = 1024
+SNOOZE_SECONDS_MAX = 366 * 86400  # no message is kept for longer
 
 
 class FinalError(Exception):
@@ -11,6 +14,21 @@ class FinalError(Exception):
 
     In a group without dead letters, it is an ordinary failure.
     """
+
+
+class Snooze(Exception):
+    """Raise this to get the message again after a delay, as at a rate limit.
+
+    That uses up no delivery, and does not raise the backoff. If the message would
+    expire first, it becomes a dead letter.
+    """
+
+    def __init__(self, delay: float | timedelta) -> None:
+        seconds = delay.total_seconds() if isinstance(delay, timedelta) else delay
+        if not seconds >= 0:
+            raise ValueError("Snooze needs a delay that is not negative")
+        super().__init__(delay)
+        self.seconds = math.ceil(min(seconds, SNOOZE_SECONDS_MAX))
 
 
 def describe(error: BaseException, size: int = REASON_BYTES_MAX) -> str:

@@ -7,6 +7,7 @@ concurrency until it is settled and its handler has ended.
 
 import asyncio
 import contextvars
+import random
 import threading
 import time
 from collections.abc import Callable
@@ -16,12 +17,24 @@ from vercel.queue import RetryAfter
 
 from . import django_connections
 from .client import log
+from .failure import Snooze
 from .handler import STUCK_SECONDS, Handler, on_loop
 from .leases import Leases
-from .message import Delivery
+from .message import CANCELLED, Delivery
 from .slots import Slots
 
 RETRY_SECONDS_MAX = 300
+
+
+def backoff(delivery: Delivery) -> int:
+    """Return the delay of a retry, which a redrive starts again.
+
+    It is shortened at random by up to a quarter, so that messages that fail together do
+    not return together.
+    """
+    attempt = delivery.attempt or delivery.count
+    seconds = min(1 << min(attempt - 1, 10), RETRY_SECONDS_MAX)
+    return seconds - random.randint(0, seconds // 4)
 
 
 class Jobs:
@@ -178,6 +191,8 @@ class Jobs:
 
     def _begin(self, delivery: Delivery) -> bool:
         with self.changed:
+            if delivery.cancelled == CANCELLED and delivery in self.unstarted:
+                self._settle(self.leases.release, delivery, 0, "")
             self.unstarted.discard(delivery)
             if self.stopping or delivery.cancelled:  # given back, or its lease was lost
                 self.slots.release(1)
@@ -196,6 +211,10 @@ class Jobs:
             if delivery in self.abandoned:
                 self.abandoned.remove(delivery)
                 self.changed.notify()
+            elif delivery.cancelled == CANCELLED:  # this frees its key, without a retry
+                self._settle(self.leases.release, delivery, 0, "")
+            elif isinstance(error, Snooze):
+                self._settle(self.leases.snooze, delivery, error.seconds)
             elif error is not None:
                 self._settle(self._fail, delivery, error)
             else:
@@ -220,7 +239,7 @@ class Jobs:
         if isinstance(error, RetryAfter):
             delay = error.timeout_seconds
         else:
-            delay = min(2 ** (delivery.count - 1), RETRY_SECONDS_MAX)
+            delay = backoff(delivery)
             log.error("message %s failed", delivery.id, exc_info=error)
         self.leases.fail(delivery, delay, error)
 

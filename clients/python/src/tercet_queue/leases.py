@@ -11,7 +11,9 @@ from urllib.parse import quote
 from .client import BATCH_MAX, TercetError, client, group_path, log
 from .failure import FinalError, describe
 from .handler import Handler
-from .message import Delivery
+from .message import CANCELLED, Delivery
+
+RENEWAL_SECONDS_MAX = 5  # a renewal is how a worker learns of a cancellation
 
 
 class Leases:
@@ -48,12 +50,23 @@ class Leases:
     def fail(self, delivery: Delivery, delay: int, error: BaseException) -> None:
         self.release(delivery, delay, describe(error), isinstance(error, FinalError))
 
+    def snooze(self, delivery: Delivery, delay: int) -> None:
+        """Where a snooze is refused, as by the gateway, fail with the same delay."""
+        try:
+            self._set_timeout([delivery], delay, release=True, header="Tercet-Snooze")
+        except TercetError as error:
+            log.warning("cannot snooze message %s: %s", delivery.id, error)
+            if error.code == "unsupported":
+                reason = f"snoozed for {delay} s, which counts as a failure: {error}"
+                self.release(delivery, delay, reason)
+
     def release(
         self, delivery: Delivery, delay: int, reason: str, final: bool = False
     ) -> None:
+        header = "Tercet-Reject" if final else None
         try:
             self._set_timeout(
-                [delivery], delay, release=True, reason=reason, final=final
+                [delivery], delay, release=True, reason=reason, header=header
             )
         except TercetError as error:
             log.warning("cannot release message %s: %s", delivery.id, error)
@@ -82,7 +95,7 @@ class Leases:
         return True
 
     def _renew(self, done: threading.Event, interrupt: bool) -> None:
-        period = self.seconds / 3
+        period = min(self.seconds / 3, RENEWAL_SECONDS_MAX)
         began = renewed = time.monotonic()
         while not done.wait(began + period - time.monotonic()):
             began, held = time.monotonic(), self.held.copy()
@@ -93,7 +106,11 @@ class Leases:
                 cutoff = time.monotonic() - self.seconds
                 ended = {d: str(error) for d in held if max(held[d], renewed) < cutoff}
             for delivery, cause in ended.items():
-                if self.held.pop(delivery, None) is not None:
+                if self.held.pop(delivery, None) is None:
+                    continue
+                if cause == "cancelled":
+                    delivery.cancel(CANCELLED)
+                else:
                     log.warning("message %s lost its lease: %s", delivery.id, cause)
                     delivery.cancel("the lease was lost", interrupt)
 
@@ -115,7 +132,7 @@ class Leases:
         action: str,
         batch: list[Delivery],
         retry_for: float = 30,
-        final: bool = False,
+        header: str | None = None,
         **body: Any,
     ) -> dict[Delivery, str]:
         """Change leases, and return the error code of each that failed."""
@@ -127,7 +144,7 @@ class Leases:
                 self.path + action,
                 lambda r: {f["receiptHandle"]: f["code"] for f in r["failed"]},
                 json={"receiptHandles": receipts, **body},
-                headers={"Tercet-Reject": "1"} if final else None,
+                headers={header: "1"} if header else None,
                 retry_for=retry_for,
                 timeout=min(self.seconds / 3, 10),  # leaves time for another node
             )

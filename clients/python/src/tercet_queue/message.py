@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 from vercel import queue as sdk
 
 T = TypeVar("T")
+CANCELLED = "the message was cancelled"
 
 
 @dataclass(eq=False)
@@ -22,6 +23,7 @@ class Delivery:
     body: bytes
     headers: dict[str, str]
     alone: bool = False  # it may be what kills its workers
+    attempt: int = 0  # after a redrive, the deliveries since
     cancelled: str = ""  # the reason
     task: asyncio.Task[Any] | None = None
 
@@ -71,8 +73,9 @@ class Message(sdk.Message[T]):
         return parse_time(due) if due else None
 
     def raise_if_cancelled(self) -> None:
-        """Raise CancelledError after the time limit, a lost lease or a forced stop.
+        """Raise CancelledError once the handler should stop.
 
+        That is after a cancellation, the time limit, a lost lease or a forced stop.
         A thread cannot be interrupted, so a long `def` calls this between its steps.
         """
         if self._delivery.cancelled:

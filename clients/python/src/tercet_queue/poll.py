@@ -153,4 +153,5 @@ def _delivery(headers: dict[str, str], body: bytes) -> Delivery:
         body=body,
         headers={n: value for n, value in headers.items() if not n[0].isupper()},
         alone="Tercet-Run-Alone" in headers,
+        attempt=int(headers.get("Tercet-Attempt", 0)),
     )

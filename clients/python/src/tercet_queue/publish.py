@@ -41,7 +41,19 @@ NO_ROOM = {
 UNAVAILABLE = {"cell_unavailable", "region_unavailable"}  # to some messages
 OUTAGES = UNEXPLAINED | {"no_leader", "not_leader", "draining"}
 
-Result = str | None | TercetError  # None if another region deferred the message
+
+class MessageID(str):
+    """The ID of a message that was sent.
+
+    `duplicate` is true if an earlier message has the same `idempotency_key`, so that
+    this one will not be delivered. After a failover, that may be the call's own first
+    attempt.
+    """
+
+    duplicate = False
+
+
+Result = MessageID | None | TercetError  # None if another region deferred the message
 Results = dict[Outgoing, Result]
 
 _connections = per_process(lambda: threading.Semaphore(CONNECTIONS))
@@ -177,8 +189,9 @@ def post(batch: list[Outgoing]) -> list[Result]:
 
     def parse(response: Any) -> list[Result]:
         if not framed:
-            return [None if "deferred" in response else response["messageId"]]
-        results = [_result(r) for r, _ in zip(response["results"], batch, strict=True)]
+            return [None if "deferred" in response else _id_of(response, first)]
+        pairs = zip(response["results"], batch, strict=True)
+        results = [_result(result, message) for result, message in pairs]
         errors = list(filter(None, map(_retryable_error, results)))
         if copied and errors:  # the request at the other node may yet store them all
             raise errors[0]
@@ -243,9 +256,17 @@ def _begin(batch: list[Outgoing]) -> float:
     return min(deadlines)
 
 
-def _result(result: dict[str, Any]) -> Result:
+def _id_of(result: dict[str, Any], message: Outgoing) -> MessageID:
+    message_id = MessageID(result["messageId"])
+    # Only an earlier attempt can have had a generated key.
+    if result.get("duplicate") and message.own_idempotency_key is not None:
+        message_id.duplicate = True
+    return message_id
+
+
+def _result(result: dict[str, Any], message: Outgoing) -> Result:
     if result["status"] != "failed":
-        return None if result["status"] == "deferred" else str(result["messageId"])
+        return None if result["status"] == "deferred" else _id_of(result, message)
     status, code = result["statusCode"], result["code"]
     return error_of(
         f"{result['error']} ({code})",

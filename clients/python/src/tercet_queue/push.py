@@ -18,10 +18,10 @@ from urllib.parse import quote
 from vercel.queue import RetryAfter
 
 from .client import TercetError, client, full_name, log
-from .failure import FinalError, describe
+from .failure import FinalError, Snooze, describe
 from .handler import STUCK_SECONDS, Handler, RunAsync, handlers
 from .leases import Leases
-from .message import Delivery, parse_time
+from .message import CANCELLED, Delivery, parse_time
 
 BODY_BYTES_MAX = 1 << 16
 ERROR_BYTES_MAX = 200
@@ -95,8 +95,12 @@ def _handle(
     if not settling.acquire(blocking=False):
         timer.join()
         raise handler.timeout_error()
-    if failure is None:
+    if delivery.cancelled == CANCELLED:  # this frees its key, without a retry
+        leases.release(delivery, 0, "")
+    elif failure is None:
         leases.acknowledge([delivery])
+    elif isinstance(failure, Snooze):
+        leases.snooze(delivery, failure.seconds)
     elif isinstance(failure, RetryAfter):
         leases.release(delivery, failure.timeout_seconds, describe(failure))
     else:

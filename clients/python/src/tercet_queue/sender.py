@@ -6,9 +6,12 @@ from typing_extensions import Unpack
 from . import backend, hooks
 from .codec import keeps_aliases
 from .outgoing import JSON, Outgoing, SendOptions
+from .publish import MessageID
 
 
-def send(topic: str, payload: object, **options: Unpack[SendOptions]) -> str | None:
+def send(
+    topic: str, payload: object, **options: Unpack[SendOptions]
+) -> MessageID | None:
     """Store a message, and return its ID, or None if another region deferred it.
 
     `bytes` and `str` are sent as they are, and anything else as JSON.
@@ -19,7 +22,7 @@ def send(topic: str, payload: object, **options: Unpack[SendOptions]) -> str | N
 
 async def send_async(
     topic: str, payload: object, **options: Unpack[SendOptions]
-) -> str | None:
+) -> MessageID | None:
     """Like `send`, without blocking the event loop."""
     with hooks.around_send(topic) as headers:
         message = Outgoing(topic, *encode(payload), options, headers)

@@ -17,9 +17,9 @@ from .message import Delivery
 from .outbox_insert import row_of
 from .outbox_relay import Flushed
 from .outgoing import JSON, Delay, Outgoing, SendOptions, delay_seconds
-from .publish import Results
+from .publish import MessageID, Results
 from .sender import encode
-from .status import Status
+from .status import Found, Status
 
 __all__ = ["Sent", "capture", "run_handler", "run_handler_async"]
 
@@ -102,17 +102,18 @@ def _prepare(
 class _Recorder(backend.Backend):
     def __init__(self) -> None:
         self.sent: list[Sent] = []
+        self.cancelled: set[tuple[str, str]] = set()  # IDs and groups
 
-    def send(self, message: Outgoing) -> str:
+    def send(self, message: Outgoing) -> MessageID:
         headers = {name: value.decode() for name, value in message.own_headers.items()}
         options = message.options.copy()
         sent = Sent(
             uuid.uuid4().hex, message.topic, _payload(message), options, headers
         )
         self.sent.append(sent)
-        return sent.id
+        return MessageID(sent.id)
 
-    async def send_async(self, message: Outgoing) -> str:
+    async def send_async(self, message: Outgoing) -> MessageID:
         return self.send(message)
 
     def send_batch(self, messages: list[Outgoing]) -> Results:
@@ -141,7 +142,22 @@ class _Recorder(backend.Backend):
             return True
         return False
 
+    def cancel_in_group(self, topic: str, message_id: str, group: str) -> bool:
+        if (sent := self._find(topic, message_id)) and not _is_delayed(sent):
+            self.cancelled.add((message_id, group))
+            return True
+        return False
+
+    def retry(self, topic: str, message_id: str, group: str) -> bool:
+        return self.status(topic, message_id, group).state == "ready"
+
+    def find(self, message_id: str) -> Found | None:
+        sent = next((s for s in self.sent if s.id == message_id), None)
+        return Found(sent.topic, sent.payload, {}) if sent else None
+
     def status(self, topic: str, message_id: str, group: str) -> Status:
+        if (message_id, group) in self.cancelled:
+            return Status("cancelled")
         if sent := self._find(topic, message_id):
             return Status("delayed" if _is_delayed(sent) else "ready")
         return Status("unknown")

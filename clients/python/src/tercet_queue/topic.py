@@ -14,7 +14,7 @@ from .codec import Codec
 from .handler import Start, registrar
 from .message import Message
 from .outgoing import JSON, Delay, Outgoing, SendOptions
-from .publish import Result
+from .publish import MessageID, Result
 from .status import Status
 
 T = TypeVar("T")
@@ -74,7 +74,7 @@ class Topic(Generic[T]):
         options = concurrency, lease, deployment, timeout, start
         return registrar(self.name, group, *options, self._codec)
 
-    def send(self, payload: T, **options: Unpack[SendOptions]) -> str | None:
+    def send(self, payload: T, **options: Unpack[SendOptions]) -> MessageID | None:
         """Store a message, and return its ID, or None if another region deferred it.
 
         Raise ValueError for a payload that is invalid, or would arrive changed.
@@ -84,7 +84,7 @@ class Topic(Generic[T]):
 
     def send_batch(
         self, items: Iterable[T | BatchItem[T]], **options: Unpack[SendOptions]
-    ) -> list[str | None]:
+    ) -> list[MessageID | None]:
         """Store any number of messages, and keep the order of each key.
 
         Return for each what `send` returns. Raise BatchError if any has failed.
@@ -113,9 +113,23 @@ class Topic(Generic[T]):
         with hooks.around_send(self.name) as headers:
             backend.current.insert(connection, self._message(payload, options, headers))
 
-    def cancel(self, message_id: str) -> bool:
-        """Remove a delayed message. Return False if it is due already, or not found."""
-        return backend.current.cancel(self.name, message_id)
+    def cancel(self, message_id: str, group: str | None = None) -> bool:
+        """Remove a delayed message. Return False if it is due already, or not found.
+
+        With a group, cancel the message there, whether it is ready, waiting, running or
+        a dead letter. A running handler is cancelled within about 5 seconds. Return
+        False if the message is delayed, acknowledged, lost or gone.
+        """
+        if group is None:
+            return backend.current.cancel(self.name, message_id)
+        return backend.current.cancel_in_group(self.name, message_id, group)
+
+    def retry(self, message_id: str, group: str) -> bool:
+        """Make a waiting message or a dead letter ready in a group.
+
+        Return False if the message is delayed, running, finished or gone.
+        """
+        return backend.current.retry(self.name, message_id, group)
 
     def reschedule(self, message_id: str, delay: Delay) -> bool:
         """Give a delayed message a new delay from now. Return False like `cancel`."""
@@ -127,14 +141,14 @@ class Topic(Generic[T]):
 
     async def send_async(
         self, payload: T, **options: Unpack[SendOptions]
-    ) -> str | None:
+    ) -> MessageID | None:
         with hooks.around_send(self.name) as headers:
             message = self._message(payload, options, headers)
             return await backend.current.send_async(message)
 
     async def send_batch_async(
         self, items: Iterable[T | BatchItem[T]], **options: Unpack[SendOptions]
-    ) -> list[str | None]:
+    ) -> list[MessageID | None]:
         return await asyncio.to_thread(self.send_batch, items, **options)
 
     async def send_in_transaction_async(
@@ -144,8 +158,11 @@ class Topic(Generic[T]):
             message = self._message(payload, options, headers)
             await backend.current.insert_async(connection, message)
 
-    async def cancel_async(self, message_id: str) -> bool:
-        return await asyncio.to_thread(self.cancel, message_id)
+    async def cancel_async(self, message_id: str, group: str | None = None) -> bool:
+        return await asyncio.to_thread(self.cancel, message_id, group)
+
+    async def retry_async(self, message_id: str, group: str) -> bool:
+        return await asyncio.to_thread(self.retry, message_id, group)
 
     async def reschedule_async(self, message_id: str, delay: Delay) -> bool:
         return await asyncio.to_thread(self.reschedule, message_id, delay)
@@ -172,7 +189,7 @@ class Topic(Generic[T]):
             return error
 
 
-def _ids(results: list[Result]) -> list[str | None]:
+def _ids(results: list[Result]) -> list[MessageID | None]:
     if failures := [r for r in results if isinstance(r, TercetError)]:
         count = f"{len(failures)} of {len(results)}"
         error = BatchError(f"{count} messages failed, the first with: {failures[0]}")
