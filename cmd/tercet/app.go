@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/bridgecmd"
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/clientcmd"
+	"tercet.dev/tercet/cmd/tercet/internal/connectcmd"
 	"tercet.dev/tercet/cmd/tercet/internal/devcmd"
 	"tercet.dev/tercet/cmd/tercet/internal/gatewaycmd"
 	"tercet.dev/tercet/cmd/tercet/internal/initcmd"
@@ -43,6 +44,7 @@ func (a *app) commands() []*cobra.Command {
 		bridgecmd.Commands(a.App),
 		[]*cobra.Command{
 			initcmd.Command(shared), devcmd.Command(shared), gatewaycmd.Command(a.App), backupcmd.Command(shared),
+			connectcmd.Command(a.App),
 			benchcmd.Command(shared), a.walCommand(), a.rolloutCommand(), a.versionCommand(), a.CompletionCommand(),
 		},
 	)

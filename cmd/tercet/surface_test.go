@@ -16,6 +16,7 @@ func TestSurface(t *testing.T) {
 		"dev": "data http-port peer-port valkey-port valkey-mode virtual-clock app vercel-json deployment-id cells",
 		"server": "node-id zone data http peer valkey peers join durability zone-timeout region flush-allowed push-allow disk-reserve " +
 			"wal-segment-size tls-cert tls-key tls-client-ca valkey-acl valkey-mode insecure config virtual-clock await-cell",
+		"connect":          "context server nodes listen health ca cert key insecure",
 		"send":             "jsonl durability server output",
 		"receive":          "group ack exec wait max server output",
 		"ack":              "server",

@@ -62,6 +62,8 @@ type summary struct {
 	Size    int                    `json:"size"`
 	Loads   []*bench.Report        `json:"loads"`
 	Faults  []*bench.DisruptReport `json:"faults"`
+	// Connector is nil if that run did not finish.
+	Connector *bench.CounterReport `json:"connector"`
 	// Flush measures the disk with one writer, and SharedFlush with one for each node.
 	Flush       bench.ProbeResult `json:"flush"`
 	SharedFlush bench.ProbeResult `json:"sharedFlush"`
@@ -69,6 +71,8 @@ type summary struct {
 	storage *bench.Storage
 	// failure is why the fault runs did not finish, or nil.
 	failure error
+	// steps counts the steps that have begun.
+	steps int
 }
 
 type summaryFlags struct {
@@ -208,7 +212,8 @@ func (r *summary) loadName(i int) string {
 }
 
 func (r *summary) announce(progress io.Writer, step string) {
-	fmt.Fprintf(progress, "[%d/%d] %s\n", len(r.Loads)+len(r.Faults)+1, len(summaryLoads)+len(summaryFaults), step)
+	r.steps++
+	fmt.Fprintf(progress, "[%d/%d] %s\n", r.steps, len(summaryLoads)+1+len(summaryFaults), step)
 }
 
 // warmUpMessages returns a tenth of load i's limit, or what the disk allows in a third of the duration if that is less.
@@ -247,7 +252,11 @@ func (r *summary) measure(ctx context.Context, s *bench.Subject, duration time.D
 	return nil
 }
 
-func (r *summary) disrupt(ctx context.Context, s *bench.Subject, progress io.Writer) error {
+func (r *summary) disrupt(ctx context.Context, s *bench.Subject, progress io.Writer) (err error) {
+	r.announce(progress, connectorFault+", through a connector")
+	if r.Connector, err = countThroughConnector(ctx, s); err != nil {
+		return fmt.Errorf("through a connector: %w", err)
+	}
 	for _, f := range summaryFaults {
 		r.announce(progress, f.name)
 		report, err := bench.Disrupt(ctx, s, bench.Workload{
@@ -263,7 +272,8 @@ func (r *summary) disrupt(ctx context.Context, s *bench.Subject, progress io.Wri
 }
 
 // check returns an error unless every fault run had acknowledged messages and kept them all.
-func (r *summary) check() (err error) {
+func (r *summary) check() error {
+	err := checkCounters(r.Connector)
 	for i, f := range r.Faults {
 		if f.Balance.Acknowledged == 0 {
 			err = errors.Join(err, fmt.Errorf("%s: no publish was acknowledged", summaryFaults[i].name))

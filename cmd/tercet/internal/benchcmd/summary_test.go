@@ -24,6 +24,14 @@ func TestSummaryFailsUnlessAllMessagesAreKept(t *testing.T) {
 	}
 }
 
+func TestSummaryFailsUnlessEachIncrementCountsOnce(t *testing.T) {
+	for counters, fails := range map[bench.CounterReport]bool{{Errors: 1}: false, {Lost: 1}: true, {Repeated: 1}: true} {
+		if err := (&summary{Connector: &counters}).check(); (err != nil) != fails {
+			t.Errorf("%+v: %v", counters, err)
+		}
+	}
+}
+
 func TestUnfinishedPauseIsALowerBound(t *testing.T) {
 	f := &bench.DisruptReport{DisruptedAt: time.Second, Gap: 2 * time.Second, Timeline: make([]bench.TimelineStep, 31)}
 	f.Timeline[10].Acknowledged = 1

@@ -64,6 +64,9 @@ func (r *summary) page() page.Page {
 		p.Timelines = append(p.Timelines, chart)
 	}
 	p.Tables = []page.Table{loads, faults}
+	if r.Connector != nil {
+		p.Tables = append(p.Tables, connectorTable(r.Connector))
+	}
 	return p
 }
 

@@ -29,7 +29,7 @@ func (a *app) addCompletion(cmd *cobra.Command) {
 	if cmd.Flags().Lookup("context") == nil {
 		return // it calls no cluster
 	}
-	listers := map[string]lister{"TOPIC": listTopics, "GROUP": listGroups, "CELL": listCells}
+	listers := map[string]lister{"TOPIC": listTopics, "[TOPIC]": listTopics, "GROUP": listGroups, "CELL": listCells}
 	if cmd.HasParent() && cmd.Parent().Name() == "subscription" {
 		listers["ID"], listers["ID..."] = listSubscriptions, listSubscriptions
 	}

@@ -44,7 +44,7 @@ func TestDoctorNamesAHungHandler(t *testing.T) {
 	receive("web-1/7")
 	c.must("send", "orders", "m")
 
-	_, out, _ := c.pipe("", "doctor", "--stuck-after=-1h")
+	_, out, _ := c.pipe("", "doctor")
 	for _, want := range []string{hung.MessageID + " has been running for 20m", `on "127.0.0.1 (web-2/8)"`, "time limit"} {
 		if !strings.Contains(out, want) || strings.Contains(out, "add consumers") {
 			t.Fatalf("want %q, and no advice to add consumers:\n%s", want, out)

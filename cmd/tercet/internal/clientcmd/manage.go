@@ -19,6 +19,7 @@ import (
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/internal/input/shell"
+	"tercet.dev/tercet/internal/input/userfile"
 	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
 )
@@ -273,7 +274,7 @@ func moment(flag, text string) (time.Time, error) {
 	if text == "" {
 		return time.Time{}, nil
 	}
-	if d, err := cli.ParseDuration(text); err == nil && d >= 0 {
+	if d, err := userfile.ParseDuration(text); err == nil && d >= 0 {
 		return time.Now().Add(-d), nil
 	}
 	t, err := time.Parse(time.RFC3339Nano, text)

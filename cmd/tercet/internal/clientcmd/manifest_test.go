@@ -169,3 +169,30 @@ func TestVercelEntrySetsTheLease(t *testing.T) {
 	s.passes(s.manifest("a", "null", "orders") + "  leaseSeconds: 30")
 	s.prints("subscription list -o json", `"leaseSeconds":30`)
 }
+
+func TestManifestTakesDurations(t *testing.T) {
+	c := wholeNode(t)
+	app := httptest.NewServer(http.NotFoundHandler())
+	defer app.Close()
+	const topic = "topics:\n- name: t\n  retentionMaxSeconds: "
+	c.apply(topic+`30d
+groups:
+- {topic: t, name: g, initialDelaySeconds: "1m30s"}
+subscriptions:
+- {topic: t, consumerGroup: s, url: "`+app.URL+`", paused: true, leaseSeconds: 2m, retryAfterSeconds: 45}
+schedules:
+- {name: n, topic: t, cron: "0 0 1 1 *", retentionSeconds: 1d12h}
+`, "", true)
+	for path, want := range map[string]string{
+		"topics/t": `"retentionMaxSeconds":2592000`, "topics/t/groups/g?rates=false": `"initialDelaySeconds":90`,
+		"subscriptions": `"leaseSeconds":120`, "schedules/n": `"retentionSeconds":129600`,
+	} {
+		if _, got := c.request("GET", "/v1/"+path, ""); !strings.Contains(got, want) {
+			t.Errorf("%s lacks %s: %s", path, want, got)
+		}
+	}
+	for _, bad := range []string{"7 days", "1500ms", "1.5d", "1w", "[7d]"} {
+		c.apply(topic+bad, "", false, ":3: retentionMaxSeconds must be a whole number of seconds, or a duration such as")
+	}
+	c.apply("groups:\n- {topic: t, name: g, maxDeliveries: 7d}", "", false, "maxDeliveries must be a number")
+}

@@ -54,12 +54,12 @@ func (a *app) messageCommand() *cobra.Command {
 	var o findFlags
 	var verify bool
 	var delay time.Duration
-	return a.noun("message", "Find messages and trace their deliveries", `
+	return a.noun("message", "Find, cancel and retry messages", `
 			tercet message list orders --group billing --state waiting
-			tercet message show orders ID
-			tercet message cancel orders ID`,
+			tercet message show ID
+			tercet message cancel orders ID --group billing`,
 		a.verb("list TOPIC", "Find messages by state, time, header or text", `Listing does not affect delivery. --state is delayed or, with --group, one of ready, leased, waiting (for
-a retry), parked and acknowledged.`, `
+a retry), parked, acknowledged, cancelled and lost.`, `
 			tercet message list orders --group billing --state waiting
 			tercet message list orders --state delayed
 			tercet message list orders --text ada@example.com --since 24h
@@ -72,14 +72,22 @@ a retry), parked and acknowledged.`, `
 		}, func(ctx context.Context, cl *api.Client, args []string) error {
 			return a.findMessages(ctx, cl, args[0], &o)
 		}),
-		a.verb("show TOPIC ID", "Show a message's delivery state in each group", `With --verify, every node reads the message from its own disk, and the sizes and checksums are compared.
+		a.verb("show [TOPIC] ID", "Show a message's delivery state in each group", `Without TOPIC, it searches the topics that the token may read, and also shows the body.
+
+With --verify, every node reads the message from its own disk, and the sizes and checksums are compared.
 The exit code is 4 if they differ or a node does not respond.`, `
-			tercet message show orders ID
+			tercet message show ID
 			tercet message show orders ID --verify
-			tercet message show orders ID -o json | jq .groups`, cobra.ExactArgs(2), func(f *pflag.FlagSet) {
+			tercet message show ID -o json | jq -r .body | base64 -d`, cobra.RangeArgs(1, 2), func(f *pflag.FlagSet) {
 			f.BoolVar(&verify, "verify", false, "read the message from every zone and compare")
 		}, func(ctx context.Context, cl *api.Client, args []string) error {
-			s, err := cl.Story(ctx, args[0], args[1], verify)
+			var s wire.Story
+			var err error
+			if len(args) == 1 {
+				s, err = cl.FindMessage(ctx, args[0], verify)
+			} else {
+				s, err = cl.Story(ctx, args[0], args[1], verify)
+			}
 			if err != nil {
 				return err
 			}
@@ -91,13 +99,7 @@ The exit code is 4 if they differ or a node does not respond.`, `
 			}
 			return nil
 		}),
-		a.verb("cancel TOPIC ID...", "Cancel delayed messages", "Only messages whose delay has not passed can be cancelled.", `
-			tercet message cancel orders ID
-			tercet message cancel orders ID1 ID2
-			tercet message list orders --state delayed -o json | jq -r .messageId | xargs tercet message cancel orders`, cobra.MinimumNArgs(2), nil,
-			func(ctx context.Context, cl *api.Client, args []string) error {
-				return eachOf(args[1:], func(id string) error { return cl.CancelDelayed(ctx, args[0], id) })
-			}),
+		a.cancelCommand(), a.retryCommand(),
 		a.verb("move TOPIC ID...", "Reschedule delayed messages", `The delay counts from now; 0s makes a message deliverable at once. It cannot outlast the message's
 retention.`, `
 			tercet message move orders ID --delay 10m
@@ -135,7 +137,7 @@ func (a *app) findMessages(ctx context.Context, cl *api.Client, topic string, o 
 		return err
 	}
 	show := func(m *wire.BrowsedMessage) error {
-		return a.Printf(m, "%s  %s  %d bytes  %s\n", m.MessageID, m.Timestamp, m.Bytes, excerpt(m.Body))
+		return a.Printf(m, "%s  %s  %d bytes  %s\n", m.MessageID, m.Timestamp, m.Bytes, excerpt(m.Body, listedBytesMax))
 	}
 	return printPages(a, o.most, "no messages", show, func(limit int) ([]wire.BrowsedMessage, bool, error) {
 		options.Limit = limit
@@ -145,9 +147,14 @@ func (a *app) findMessages(ctx context.Context, cl *api.Client, topic string, o 
 	})
 }
 
+// These bound the part of a body that is printed in a list, and for one message.
+const (
+	listedBytesMax = 60
+	shownBytesMax  = 4 << 10
+)
+
 // excerpt is the beginning of a body as a person can read it on one line.
-func excerpt(body []byte) string {
-	const most = 60
+func excerpt(body []byte, most int) string {
 	text := strconv.Quote(string(body[:min(len(body), most)]))
 	text = strings.ReplaceAll(text[1:len(text)-1], `\"`, `"`) // nothing quotes it here
 	if len(body) > most {
@@ -182,17 +189,19 @@ func printStory(w io.Writer, s *wire.Story) error {
 	for _, name := range slices.Sorted(maps.Keys(s.Headers)) {
 		add("header "+name, printable(s.Headers[name]))
 	}
+	add("body", excerpt(s.Body, shownBytesMax))
 	if err := cli.Table(w, rows); err != nil {
 		return err
 	}
 	if len(s.Groups) > 0 {
-		rows = [][]string{{"\nGROUP", "STATE", "DELIVERIES", "BY", "LEASED", "UNTIL", "NEXT", "PARKED", "REASON", "LAST ERROR"}}
+		rows = [][]string{{"\nGROUP", "STATE", "DELIVERIES", "BY", "LEASED", "UNTIL", "NEXT", "PARKED", "REASON", "LAST ERROR", "FIRST ERROR"}}
 		for _, g := range s.Groups {
 			deliveries := strconv.FormatUint(uint64(g.Deliveries), 10)
-			if slices.Contains([]string{"acknowledged", "lost", "finished"}, g.State) && g.Deliveries == 0 {
+			if slices.Contains([]string{"acknowledged", "cancelled", "lost", "finished"}, g.State) && g.Deliveries == 0 {
 				deliveries = "" // not known any more
 			}
-			rows = append(rows, []string{printable(routefile.Label(g.Group)), g.State, deliveries, printable(cmp.Or(g.By, g.Consumer)), g.LeasedAt, g.LeasedUntil, g.NextAt, g.ParkedAt, g.Reason, g.LastError})
+			rows = append(rows, []string{printable(routefile.Label(g.Group)), g.State, deliveries, printable(cmp.Or(g.By, g.Consumer)), g.LeasedAt, g.LeasedUntil, g.NextAt, g.ParkedAt, g.Reason,
+				printable(g.LastError), printable(g.FirstError)})
 		}
 		if err := cli.Table(w, rows); err != nil {
 			return err
@@ -284,7 +293,11 @@ func (a *app) parkedCommand() *cobra.Command {
 				return err
 			}
 			show := func(m *wire.ParkedMessage) error {
-				return a.Printf(m, "%s  parked %s after %d deliveries  %s  %s  %s\n", m.MessageID, m.ParkedAt, m.Deliveries, m.Reason, printable(m.LastError), excerpt(m.Body))
+				cause := printable(m.LastError)
+				if m.FirstError != "" {
+					cause += " (first: " + printable(m.FirstError) + ")"
+				}
+				return a.Printf(m, "%s  parked %s after %d deliveries  %s  %s  %s\n", m.MessageID, m.ParkedAt, m.Deliveries, m.Reason, cause, excerpt(m.Body, listedBytesMax))
 			}
 			return printPages(a, o.most, "no dead letters", show, func(limit int) ([]wire.ParkedMessage, bool, error) {
 				options.Limit = limit
@@ -294,7 +307,7 @@ func (a *app) parkedCommand() *cobra.Command {
 			})
 		}),
 		a.verb("redrive TOPIC GROUP [ID...]", "Return dead letters to the group for delivery", `Select dead letters by ID, with the filter flags, or with --all. Their delivery counts keep rising, but
-each gets --max-deliveries new attempts.`, `
+each gets --max-deliveries new attempts, and its backoff starts again.`, `
 			tercet parked redrive orders billing --all --dry-run
 			tercet parked redrive orders billing --error timeout --rate 50
 			tercet parked redrive orders billing ID1 ID2`, cobra.MinimumNArgs(2), func(f *pflag.FlagSet) {

@@ -74,6 +74,8 @@ type receiveOptions struct {
 	shutdownTimeout time.Duration
 	execTimeout     time.Duration
 	rejectStatus    uint8
+	snoozeStatus    uint8
+	snoozeDelay     time.Duration
 }
 
 func (a *app) receiveCommand() *cobra.Command {
@@ -131,6 +133,8 @@ TERCET_URL, which overrides TERCET_SERVER, and TERCET_PREVIEW.`,
 	f.BoolVar(&o.latest, "latest", false, "if the group is new, skip the messages already stored")
 	f.BoolVar(&o.earliest, "earliest", false, "if the group of a --worker is new, run the stored messages, even those that another group has finished")
 	f.Uint8Var(&o.rejectStatus, "reject-status", 0, "exit `status` with which --exec makes its message a dead letter at once, such as 65")
+	f.Uint8Var(&o.snoozeStatus, "snooze-status", 0, "with --worker: exit `status` with which --exec waits without using up a delivery, such as 75")
+	f.DurationVar(&o.snoozeDelay, "snooze-delay", time.Minute, "how long a message waits after --snooze-status")
 	f.IntVar(&o.parallel, "parallel", 1, "`number` of concurrent requests and --exec commands; above 1, order is not kept")
 	f.BoolVar(&o.worker, "worker", false, "keep running --exec for new messages until stopped; needs --group")
 	f.DurationVar(&o.execTimeout, "exec-timeout", 0, "time limit of each command of a --worker; 0 for none")

@@ -26,7 +26,12 @@ func (o *receiveOptions) checkWorker(given func(flag string) bool) error {
 	invalid.AddIf(!o.worker && given("shutdown-timeout"), "--shutdown-timeout needs --worker")
 	invalid.AddIf(!o.worker && given("exec-timeout"), "--exec-timeout needs --worker")
 	invalid.AddIf(!o.worker && o.earliest, "--earliest needs --worker; without it, a new group always starts with the stored messages")
+	invalid.AddIf(!o.worker && given("snooze-status"), "--snooze-status needs --worker")
+	invalid.AddIf(o.snoozeStatus == 0 && given("snooze-delay"), "--snooze-delay needs --snooze-status")
 	if o.worker {
+		invalid.AddIf(o.snoozeStatus != 0 && o.snoozeStatus == o.rejectStatus, "--snooze-status and --reject-status must differ")
+		invalid.AddIf(o.snoozeDelay < 0 || o.snoozeDelay > limits.RaisedRetentionMax, "--snooze-delay %s: want 0s to %s", o.snoozeDelay, limits.RaisedRetentionMax)
+		invalid.Add(cli.WholeSeconds("--snooze-delay", o.snoozeDelay))
 		invalid.AddIf(o.earliest && o.latest, "--earliest and --latest exclude each other")
 		invalid.AddIf(o.execTimeout < 0, "--exec-timeout %s: must not be negative", o.execTimeout)
 		invalid.AddIf(strings.TrimSpace(o.exec) == "", "--worker needs --exec, the command that handles a message")
@@ -80,6 +85,9 @@ func (a *app) work(ctx context.Context, cl *api.Client, topic string, o *receive
 			if job.Err() == nil && o.rejects(err) {
 				return api.Final(err)
 			}
+			if job.Err() == nil && exitedWith(err, o.snoozeStatus) {
+				return &api.SnoozeError{Delay: o.snoozeDelay}
+			}
 			return err
 		},
 		RetryDelay: func(d *api.Delivery, _ error) time.Duration {
@@ -93,9 +101,12 @@ func (a *app) work(ctx context.Context, cl *api.Client, topic string, o *receive
 }
 
 // rejects reports whether a command has ended with --reject-status.
-func (o *receiveOptions) rejects(err error) bool {
+func (o *receiveOptions) rejects(err error) bool { return exitedWith(err, o.rejectStatus) }
+
+// exitedWith reports whether a command has ended with a status other than 0.
+func exitedWith(err error, status uint8) bool {
 	exit, ok := errors.AsType[*exec.ExitError](err)
-	return ok && o.rejectStatus != 0 && exit.ExitCode() == int(o.rejectStatus)
+	return ok && status != 0 && exit.ExitCode() == int(status)
 }
 
 // terminated reports whether SIGTERM ended a command, or the child of its shell.

@@ -59,6 +59,8 @@ type sent struct {
 	Zones     int    `json:"zones"`
 	// Deferred is set, and MessageID empty, if a neighbouring region has stored the message.
 	Deferred bool `json:"deferred,omitempty"`
+	// Duplicate is set if an earlier message has the key of --idempotency-key.
+	Duplicate bool `json:"duplicate,omitempty"`
 }
 
 func (a *app) sendCommand() *cobra.Command {
@@ -249,7 +251,12 @@ func (a *app) sendOne(ctx context.Context, cl *api.Client, args []string, o *sen
 	if stored.Warning != "" {
 		a.Note("warning: %s", stored.Warning)
 	}
-	return a.Print(sent{id, stored.Zones, id == ""}, func(w io.Writer) error {
+	duplicate := stored.Duplicate && o.key != ""
+	if duplicate {
+		a.Note("duplicate: an earlier message has this idempotency key, so this one is not delivered; see that one with\n  %s",
+			shell.Command("tercet message show %s %s", args[0], id))
+	}
+	return a.Print(sent{id, stored.Zones, id == "", duplicate}, func(w io.Writer) error {
 		if id == "" {
 			a.Note("deferred: a neighbouring region has stored the message; it gets an ID when its home region is back")
 			return nil

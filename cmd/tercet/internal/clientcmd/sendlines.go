@@ -54,6 +54,8 @@ type sentLines struct {
 	Repeated int `json:"repeated"`
 	// Deferred counts the sent messages that a neighbouring region has stored.
 	Deferred int `json:"deferred,omitempty"`
+	// Duplicates counts the sent messages whose keys, from --run or --key-field, an earlier message has.
+	Duplicates int `json:"duplicates,omitempty"`
 	// Run is what the keys of the lines begin with, empty if a field of theirs is the key.
 	Run string `json:"run,omitempty"`
 	// Zones is the least number of zones that held a message when it was acknowledged.
@@ -68,6 +70,9 @@ func (s *sentLines) text() string {
 	}
 	if s.Deferred > 0 {
 		text += fmt.Sprintf("; %d deferred in a neighbouring region", s.Deferred)
+	}
+	if s.Duplicates > 0 {
+		text += fmt.Sprintf("; duplicates of earlier messages, and not delivered again: %d", s.Duplicates)
 	}
 	if s.Repeated > 0 {
 		text += fmt.Sprintf("; %d of them more than once, and stored once", s.Repeated)
@@ -400,11 +405,13 @@ func (s *lineSender) tally(batch []line, results []api.SentMessage, stored api.S
 		s.warned.Do(func() { s.app.Note("warning for the batch at line %d: %s", batch[0].number, stored.Warning) })
 	}
 	refused := map[int]string{}
-	unknown, deferred := 0, 0
+	unknown, deferred, duplicates := 0, 0, 0
 	for i, r := range results {
 		switch {
 		case r.Err == nil && r.ID == "":
 			deferred++
+		case r.Duplicate && !s.form.Fresh:
+			duplicates++
 		case r.Err == nil:
 		case r.Again():
 			again, why = append(again, batch[i]), r.Err
@@ -425,6 +432,7 @@ func (s *lineSender) tally(batch []line, results []api.SentMessage, stored api.S
 	}
 	s.sum.Repeated += unknown
 	s.sum.Deferred += deferred
+	s.sum.Duplicates += duplicates
 	s.mu.Unlock()
 	for number, why := range refused {
 		s.refuse(number, why)

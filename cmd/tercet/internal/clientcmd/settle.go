@@ -2,6 +2,7 @@ package clientcmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -67,7 +68,7 @@ func (a *app) releaseCommand() *cobra.Command {
 	var c cli.Connection
 	var group, reason string
 	var delay time.Duration
-	var reject bool
+	var reject, snooze bool
 	cmd := &cobra.Command{
 		Use:     "release TOPIC RECEIPT...",
 		Short:   "Release messages for redelivery, now or after a delay",
@@ -76,12 +77,15 @@ func (a *app) releaseCommand() *cobra.Command {
 error, which tercet message show and tercet parked list display.
 
 With --reject the error is final, and the messages become dead letters at once. In a group with
---park=false they are released as usual, with a warning.`,
+--park=false they are released as usual, with a warning.
+
+With --snooze the release is no failure: it uses up no delivery, and does not raise the backoff.`,
 		Example: cli.Examples(`
 			tercet release orders --group billing RECEIPT
 			tercet receive orders -o json | jq -r .receiptHandle | xargs tercet release orders
 			tercet release orders RECEIPT --delay 5m --reason 'no stock'
-			tercet release orders RECEIPT --reject --reason 'no such customer'`),
+			tercet release orders RECEIPT --reject --reason 'no such customer'
+			tercet release orders RECEIPT --snooze --delay 1m`),
 		Args: cobra.MinimumNArgs(2),
 		RunE: a.WithClient(&c, func(ctx context.Context, cl *api.Client, args []string) error {
 			if delay < 0 || delay > limits.RaisedRetentionMax {
@@ -90,7 +94,13 @@ With --reject the error is final, and the messages become dead letters at once. 
 			if err := cli.WholeSeconds("--delay", delay); err != nil {
 				return err
 			}
+			if snooze && (reject || reason != "") {
+				return cli.Usage(errors.New("--snooze records no failure: leave out --reject and --reason"))
+			}
 			return a.settleEach(args[1:], func(receipt string) (string, error) {
+				if snooze {
+					return "snoozed", cl.Snooze(ctx, args[0], group, receipt, delay)
+				}
 				if !reject {
 					return "released", cl.Release(ctx, args[0], group, receipt, delay, reason)
 				}
@@ -108,6 +118,7 @@ With --reject the error is final, and the messages become dead letters at once. 
 	cmd.Flags().Var((*cli.LongDuration)(&delay), "delay", "how long until the messages are delivered again, at most until they expire")
 	cmd.Flags().StringVar(&reason, "reason", "", "error text to record with the message")
 	cmd.Flags().BoolVar(&reject, "reject", false, "make the messages dead letters instead of retrying them")
+	cmd.Flags().BoolVar(&snooze, "snooze", false, "do not count the deliveries as failed")
 	return cmd
 }
 

@@ -58,7 +58,7 @@ func (s *wholeTime) Set(text string) error {
 		*s = wholeTime(n)
 		return nil
 	}
-	d, err := cli.ParseDuration(text)
+	d, err := userfile.ParseDuration(text)
 	if err != nil || d%time.Second != 0 {
 		return errors.New("want whole seconds, such as 90, 1m30s or 30d")
 	}

@@ -44,11 +44,11 @@ func (o *devOptions) checkCells() error {
 	}
 	flags := make(map[int]string)
 	for _, r := range []struct {
-		flag         string
-		first, cells int
-	}{{"--http-port", o.httpPort, o.cells}, {"--peer-port", o.peerPort, o.cells}, {"--valkey-port", o.valkeyPort, min(o.valkeyPort, 1)}} {
-		for i := range 3 * r.cells {
-			port := r.first + i/3*devPortStep + i%3
+		flag               string
+		first, each, cells int
+	}{{"--http-port", o.httpPort, 3, o.cells}, {"--peer-port", o.peerPort, 3, o.cells}, {"--valkey-port", o.valkeyPort, o.valkeyPorts(), 1}} {
+		for i := range r.each * r.cells {
+			port := r.first + i/r.each*devPortStep + i%r.each
 			if other := flags[port]; other != "" {
 				return fmt.Errorf("%s: %s and %s would both use port %d; choose fewer cells or ports further apart", source, other, r.flag, port)
 			}

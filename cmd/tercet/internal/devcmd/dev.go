@@ -62,6 +62,9 @@ func (a *app) devCommand() *cobra.Command {
 A node that dies is restarted after 2 seconds, and Ctrl-C stops them all. The data is kept for the next
 run. If the cluster has tokens, set TERCET_TOKEN.
 
+Valkey clients use port 6379, a connector that hides a node's failure from them. With --valkey-mode cluster
+there is no connector, and that port is node 1's.
+
 A COMMAND after -- runs a worker, with TERCET_URL set. The topics, groups and schedules of tercet.yaml
 are applied before it starts and whenever that file changes, but never its subscriptions. After Ctrl-C,
 the worker has 40 seconds to finish, or until a second Ctrl-C.
@@ -103,7 +106,7 @@ cell uses the previous one's ports + 10 and a subdirectory of --data. Only the f
 	f.StringVar(&o.data, "data", devData, "`directory` for the nodes' data and logs")
 	f.IntVar(&o.httpPort, "http-port", devHTTPPort, "HTTP `port` of node 1; nodes 2 and 3 count up")
 	f.IntVar(&o.peerPort, "peer-port", devPeerPort, "node-to-node `port` of node 1; nodes 2 and 3 count up")
-	f.IntVar(&o.valkeyPort, "valkey-port", devValkeyPort, "Valkey `port` of node 1; nodes 2 and 3 count up; 0 for none")
+	f.IntVar(&o.valkeyPort, "valkey-port", devValkeyPort, "Valkey `port` of the connector; nodes 2, 3 and 1 count up; 0 for none")
 	f.StringVar(&o.upstream, "upstream", "", "`address` of a Valkey or Redis server that serves all keys except --upstream-except")
 	f.StringSliceVar(&o.upstreamExcept, "upstream-except", nil, "with --upstream: `patterns` of the keys that Tercet stores itself")
 	f.StringVar(&o.valkeyMode, "valkey-mode", "standalone", "topology reported to Valkey clients: standalone or cluster")
@@ -127,6 +130,8 @@ type devDocument struct {
 	Leader string    `json:"leader"`
 	InSync []string  `json:"inSync"`
 	Nodes  []devNode `json:"nodes"`
+	// Connector is the address for Valkey clients, if there is one.
+	Connector string `json:"connector,omitempty"`
 	// Neighbours are the further regions of --regions.
 	Neighbours []devDocument `json:"neighbours,omitempty"`
 	// Cells are the further cells of --cells. Cell is the number of such a one, unless it has been removed.
@@ -151,8 +156,8 @@ func (a *app) dev(ctx context.Context, o devOptions) error {
 			return cli.Usage(fmt.Errorf("%s %d: want a port from 1 to 65533", flag, port))
 		}
 	}
-	if o.valkeyPort < 0 || o.valkeyPort > 65533 {
-		return cli.Usage(fmt.Errorf("--valkey-port %d: want a port from 1 to 65533, or 0 for none", o.valkeyPort))
+	if o.valkeyPort < 0 || o.valkeyPort > 65532 {
+		return cli.Usage(fmt.Errorf("--valkey-port %d: want a port from 1 to 65532, or 0 for none", o.valkeyPort))
 	}
 	if o.valkeyMode != "standalone" && o.valkeyMode != "cluster" {
 		return cli.Usage(fmt.Errorf("--valkey-mode %q: want standalone or cluster", o.valkeyMode))
@@ -190,9 +195,10 @@ func (a *app) dev(ctx context.Context, o devOptions) error {
 	}
 	clusters, err := o.startClusters(local.Options{
 		Binary: binary, Data: o.data, HTTPPort: o.httpPort, PeerPort: o.peerPort, ValkeyPort: o.valkeyPort, Restart: true,
-		Env:    env,
-		Token:  token,
-		Notice: func(line string) { a.Note("%s", line) },
+		Connector: o.hasConnector(),
+		Env:       env,
+		Token:     token,
+		Notice:    func(line string) { a.Note("%s", line) },
 	}, args, valkeyArgs)
 	if errors.As(err, new(*local.PortError)) {
 		return cli.WithExit(cli.ExitPrecondition, o.explainTakenPort(err, os.Args))
@@ -200,6 +206,11 @@ func (a *app) dev(ctx context.Context, o devOptions) error {
 		return cli.FromLocal(err)
 	}
 	defer clusters.each((*local.Cluster).Stop)
+	stopConnectors, err := o.startConnectors(ctx, clusters)
+	if err != nil {
+		return err
+	}
+	defer stopConnectors()
 	cluster := clusters[0]
 	if a.needsServerFlag(o) {
 		a.SetTarget(strings.Split(clusters[:1].urls(), ","))
@@ -259,6 +270,7 @@ func (a *app) dev(ctx context.Context, o devOptions) error {
 			cancel()
 			following.Wait()
 			a.Note("stopping; press Ctrl-C again to kill the nodes")
+			stopConnectors()
 			return a.stopDev(clusters)
 		}
 	}
@@ -281,7 +293,7 @@ func (a *app) stopDev(clusters devClusters) error {
 
 // describeCluster returns the document of the i-th cluster.
 func (o *devOptions) describeCluster(i int, cluster *local.Cluster, s launch.Status) devDocument {
-	doc := devDocument{Data: o.dataOf(i), Leader: s.Leader, InSync: s.InSync}
+	doc := devDocument{Data: o.dataOf(i), Leader: s.Leader, InSync: s.InSync, Connector: o.connectorOf(i)}
 	if len(o.regions) > 0 {
 		doc.Region = o.regions[min(i, len(o.regions)-1)]
 	}
@@ -346,6 +358,10 @@ func (a *app) printDev(clusters devClusters, o devOptions, statuses []launch.Sta
 		if a.InImage() { // on the host, the nodes' PIDs belong to other processes
 			self, fault = dockerExec(), dockerExec()+" cluster status"
 		}
+		var valkey string
+		if doc.Connector != "" {
+			valkey = "Valkey clients use redis://" + doc.Connector + ", which survives the loss of any node.\n"
+		}
 		_, err := fmt.Fprintf(w, `
 Zones %s are in sync, node %s leads. Try, in another terminal:
 
@@ -353,8 +369,8 @@ Zones %s are in sync, node %s leads. Try, in another terminal:
   %s
   %s receive orders --group billing --ack
 
-The console is at %s. Ctrl-C stops all %s; the data stays in %s.
-`, strings.Join(doc.InSync, ", "), doc.Leader, servers, self, fault, self, doc.Nodes[0].HTTP, all, o.data)
+%sThe console is at %s. Ctrl-C stops all %s; the data stays in %s.
+`, strings.Join(doc.InSync, ", "), doc.Leader, servers, self, fault, self, valkey, doc.Nodes[0].HTTP, all, o.data)
 		return err
 	})
 }

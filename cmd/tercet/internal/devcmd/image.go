@@ -38,7 +38,7 @@ func (o *devOptions) exposedArgs(cluster *local.Options, node int) []string {
 	}
 	args := []string{"--insecure", "--public-host", server.ContainerHosts, "--push-allow", image.Networks, "--http", fmt.Sprint("0.0.0.0:", cluster.HTTPPort+node)}
 	if cluster.ValkeyPort != 0 {
-		args = append(args, "--valkey", fmt.Sprint("0.0.0.0:", cluster.ValkeyPort+node))
+		args = append(args, "--valkey", fmt.Sprint("0.0.0.0:", cluster.ValkeyPortOf(node)))
 	}
 	return args
 }

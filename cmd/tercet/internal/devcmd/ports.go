@@ -37,16 +37,19 @@ func (o *devOptions) freePortFlags(free func(port int) bool) (flags []string) {
 	unusable := func(port int) bool { return port > 65535 || slices.Contains(chosen, port) || !free(port) }
 ranges:
 	for _, r := range []struct {
-		flag            string
-		first, clusters int
-	}{{"--http-port", o.httpPort, clusters}, {"--peer-port", o.peerPort, clusters}, {"--valkey-port", o.valkeyPort, max(len(o.regions), 1)}} {
+		flag                  string
+		first, each, clusters int
+	}{
+		{"--http-port", o.httpPort, 3, clusters}, {"--peer-port", o.peerPort, 3, clusters},
+		{"--valkey-port", o.valkeyPort, o.valkeyPorts(), max(len(o.regions), 1)},
+	} {
 		if r.first == 0 {
 			continue
 		}
-		ports := make([]int, 3*r.clusters)
+		ports := make([]int, r.each*r.clusters)
 		for step := range attempts {
 			for i := range ports {
-				ports[i] = r.first + (step+i/3)*devPortStep + i%3
+				ports[i] = r.first + (step+i/r.each)*devPortStep + i%r.each
 			}
 			if !slices.ContainsFunc(ports, unusable) {
 				if chosen = append(chosen, ports...); step > 0 {

@@ -14,6 +14,8 @@ func TestFreePortFlags(t *testing.T) {
 		want  string
 	}{
 		{devOptions{cells: 1, valkeyPort: 6379}, []int{6379, 6391}, "--valkey-port 6399"},
+		{devOptions{cells: 1, valkeyPort: 6379}, []int{6382}, "--valkey-port 6389"},
+		{devOptions{cells: 1, valkeyPort: 6379, valkeyMode: "cluster"}, []int{6382}, ""},
 		{devOptions{cells: 1}, []int{0, 7303, 7401}, "--http-port 7311 --peer-port 7411"},
 		{devOptions{cells: 2, valkeyPort: 6379}, []int{7312, 6389}, "--http-port 7321"},
 		{devOptions{cells: 1, regions: []string{"iad1", "cle1"}, valkeyPort: 6379}, []int{6389}, "--valkey-port 6399"},

@@ -31,7 +31,7 @@ func (o *devOptions) checkRegions() error {
 			return fmt.Errorf("--regions: %s is listed twice", name)
 		}
 	}
-	if last := max(o.httpPort, o.peerPort, o.valkeyPort) + devPortStep*(len(o.regions)-1); last > 65533 {
+	if last := max(o.httpPort, o.peerPort, o.valkeyPort+1) + devPortStep*(len(o.regions)-1); last > 65533 {
 		return fmt.Errorf("--regions: the last region would begin at port %d; choose lower ports", last)
 	}
 	return nil

@@ -50,6 +50,8 @@ type Options struct {
 	HTTPPort, PeerPort int
 	// ValkeyPort is the first node's Valkey port. 0 disables it.
 	ValkeyPort int
+	// Connector leaves ValkeyPort free for a connector. The first node then takes the port after the last node's.
+	Connector bool
 	// Token is the bearer token for status requests, if the cluster needs one.
 	Token string
 	// TLS, if set, is the configuration for status requests to nodes whose Args give them a certificate.
@@ -63,6 +65,14 @@ type Options struct {
 	RestartAfter time.Duration
 	// Notice receives messages for the user, one line each.
 	Notice func(line string)
+}
+
+// ValkeyPortOf returns the Valkey port of node i.
+func (o *Options) ValkeyPortOf(i int) int {
+	if o.Connector && i == 0 {
+		i = len(Cluster{}.Nodes)
+	}
+	return o.ValkeyPort + i
 }
 
 // Node is one node of the cluster.
@@ -119,7 +129,8 @@ type PortError struct {
 	Flag  string
 	First int
 	Port  int
-	Node  string
+	// User is a node or the connector.
+	User  string
 	Cause error
 }
 
@@ -129,8 +140,8 @@ func (e *PortError) Error() string {
 	if e.Flag == "--valkey-port" {
 		none = "; 0: none"
 	}
-	return fmt.Sprintf("port %d for node %s is taken; choose others with %s (now %d, nodes 2 and 3 count up%s): %v",
-		e.Port, e.Node, e.Flag, e.First, none, e.Cause)
+	return fmt.Sprintf("port %d for %s is taken; choose others with %s (now %d, nodes 2 and 3 count up%s): %v",
+		e.Port, e.User, e.Flag, e.First, none, e.Cause)
 }
 
 // Unwrap returns the cause.
@@ -178,7 +189,7 @@ func (c *Cluster) choosePorts() (err error) {
 			l.Close()
 		}
 	}()
-	choose := func(flag string, first, i int, id string) (addr string, err error) {
+	choose := func(flag string, first, i int, user string) (addr string, err error) {
 		port := first + i
 		if first == 0 {
 			if port, err = freeport.Choose(1); err != nil {
@@ -188,10 +199,15 @@ func (c *Cluster) choosePorts() (err error) {
 		addr = ":" + strconv.Itoa(port)
 		ls, err := reserve(port)
 		if err != nil {
-			return "", &PortError{flag, first, port, id, err}
+			return "", &PortError{flag, first, port, user, err}
 		}
 		free = append(free, ls...)
 		return addr, nil
+	}
+	if c.opts.Connector && c.opts.ValkeyPort != 0 {
+		if _, err := choose("--valkey-port", c.opts.ValkeyPort, 0, "the connector"); err != nil {
+			return err
+		}
 	}
 	const host = "127.0.0.1"
 	scheme := "http://"
@@ -200,15 +216,15 @@ func (c *Cluster) choosePorts() (err error) {
 	}
 	for i := range c.Nodes {
 		spec := launch.NewNode(c.opts.Data, i)
-		if spec.HTTP, err = choose("--http-port", c.opts.HTTPPort, i, spec.ID); err != nil {
+		if spec.HTTP, err = choose("--http-port", c.opts.HTTPPort, i, "node "+spec.ID); err != nil {
 			return err
 		}
-		if spec.Peer, err = choose("--peer-port", c.opts.PeerPort, i, spec.ID); err != nil {
+		if spec.Peer, err = choose("--peer-port", c.opts.PeerPort, i, "node "+spec.ID); err != nil {
 			return err
 		}
 		n := Node{ID: spec.ID, Zone: spec.Zone, HTTP: scheme + host + spec.HTTP, Peer: host + spec.Peer, LogFile: spec.Log, PidFile: spec.Data + ".pid"}
 		if c.opts.ValkeyPort != 0 {
-			if spec.Valkey, err = choose("--valkey-port", c.opts.ValkeyPort, i, spec.ID); err != nil {
+			if spec.Valkey, err = choose("--valkey-port", c.opts.ValkeyPort, c.opts.ValkeyPortOf(i)-c.opts.ValkeyPort, "node "+spec.ID); err != nil {
 				return err
 			}
 			n.Valkey = host + spec.Valkey
