@@ -42,7 +42,8 @@ linters:
           allow: [$gostd, github.com/cespare/xxhash/v2]
         pack:
           files: ["**/engine/internal/storage/pack/**", "!$test"]
-          allow: [$gostd, github.com/cespare/xxhash/v2, github.com/cockroachdb/pebble/v2/vfs, github.com/hashicorp/go-hclog, golang.org/x/sys/unix, tercet.dev/tercet/internal/codec]
+          allow: [$gostd, github.com/cespare/xxhash/v2, github.com/cockroachdb/pebble/v2/vfs, github.com/hashicorp/go-hclog, golang.org/x/sync/semaphore,
+            golang.org/x/sys/unix, tercet.dev/tercet/internal/codec]
         server-admin:
           files: ["**/server/internal/admin/**"]
           deny:

@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"net/http"
 	"os"
-	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -29,38 +28,6 @@ var (
 	loadShare = flag.Float64("load", 0.25, "share of a volume's bandwidth that the publishes of BenchmarkCatchUp use")
 	onGP3     = flag.Bool("gp3", false, "run BenchmarkCatchUp on volumes of 3,000 IOPS and 125 MiB/s, instead of 500 and 30")
 )
-
-// volumeCluster is three nodes, each with an emulated volume and 1 GiB of memory, which includes its page cache.
-type volumeCluster struct {
-	*harness.Cluster
-	b       *testing.B
-	volumes map[string]*cloudvolume.Volume
-	// published counts bytes, and failed batches.
-	published, failed atomic.Int64
-}
-
-func startOnVolumes(b *testing.B, size int64) *volumeCluster {
-	if err := cloudvolume.Available(); err != nil {
-		b.Skip(err)
-	}
-	c := &volumeCluster{b: b, volumes: map[string]*cloudvolume.Volume{}}
-	dir, memory := b.TempDir(), map[string]*harness.Cgroup{}
-	for _, id := range []string{"n1", "n2", "n3"} {
-		v, err := cloudvolume.Mount(b.Context(), filepath.Join(dir, id), cloudvolume.Options{Size: size})
-		c.must(err)
-		b.Cleanup(func() { c.must(v.Close()) })
-		c.volumes[id], memory[id] = v, harness.MemoryCgroup(b, 1<<30)
-	}
-	c.Cluster = harness.Start(b, harness.Options{Wrap: func(id string) []string { return memory[id].Wrap() },
-		DataDir: func(id string) string { return filepath.Join(c.volumes[id].Dir, "data") }})
-	return c
-}
-
-func (c *volumeCluster) must(err error) {
-	if c.b.Helper(); err != nil {
-		c.b.Fatal(err)
-	}
-}
 
 // publish sends batches of 64 messages of 4 KiB, at up to a rate in bytes, until more returns false.
 func (c *volumeCluster) publish(topic, retention string, perSecond rate.Limit, more func() bool) {
@@ -89,7 +56,7 @@ func (c *volumeCluster) publish(topic, retention string, perSecond rate.Limit, m
 }
 
 // measure starts a node, and reports how long it takes to be in sync. It logs the leader's hint meanwhile.
-func (c *volumeCluster) measure(name string, n *harness.Node, start func()) {
+func (c *volumeCluster) measure(b *testing.B, name string, n *harness.Node, start func()) {
 	snapshots := func() int {
 		log, _ := os.ReadFile(n.Log)
 		return len(installedLine.FindAll(log, -1))
@@ -101,23 +68,23 @@ func (c *volumeCluster) measure(name string, n *harness.Node, start func()) {
 	var status wire.Cluster
 	for logged := began; len(status.InSync) < 3; time.Sleep(250 * time.Millisecond) {
 		status = wire.Cluster{}
-		_ = json.Unmarshal(client.Do(c.b.Context(), http.MethodGet, "/v1/cluster", nil, nil).Body, &status)
+		_ = json.Unmarshal(client.Do(b.Context(), http.MethodGet, "/v1/cluster", nil, nil).Body, &status)
 		if time.Since(logged) > 20*time.Second {
 			logged = time.Now()
 			fmt.Fprintf(os.Stderr, "%s, %v: %s\n", name, time.Since(began).Round(time.Second), status.Hint)
 			for _, v := range c.volumes {
-				c.must(v.Trim(c.b.Context()))
+				c.must(v.Trim(b.Context()))
 			}
 		}
 		if !n.Alive() || time.Since(began) > 2*time.Hour {
-			c.b.Fatalf("%s does not catch up: %s", n.ID, status.Hint)
+			b.Fatalf("%s does not catch up: %s", n.ID, status.Hint)
 		}
 	}
 	took := time.Since(began).Seconds()
-	c.b.ReportMetric(took, name+"-s")
-	c.b.ReportMetric(float64(snapshots()-before), name+"-snapshots")
-	c.b.ReportMetric(float64(c.published.Load()-published)/took/(1<<20), name+"-published-MiB/s")
-	c.b.ReportMetric(float64(c.failed.Load()-failed), name+"-failed-batches")
+	b.ReportMetric(took, name+"-s")
+	b.ReportMetric(float64(snapshots()-before), name+"-snapshots")
+	b.ReportMetric(float64(c.published.Load()-published)/took/(1<<20), name+"-published-MiB/s")
+	b.ReportMetric(float64(c.failed.Load()-failed), name+"-failed-batches")
 }
 
 // BenchmarkCatchUp reboots a follower and then replaces it, while publishes go on. It
@@ -135,9 +102,7 @@ func BenchmarkCatchUp(b *testing.B) {
 		b.Fatal("the cluster does not take the messages")
 	}
 	c.WaitInSync(c.Zones()...)
-	for _, v := range c.volumes {
-		c.must(v.Set(limits))
-	}
+	c.limit(limits, c.Nodes...)
 	followers, leader := c.Followers()
 	n := followers[0]
 
@@ -156,7 +121,7 @@ func BenchmarkCatchUp(b *testing.B) {
 	after, err := c.volumes[leader.ID].Counters()
 	c.must(err)
 	b.ReportMetric(float64(after.WrittenBytes-before.WrittenBytes)/downFor.Seconds()/float64(limits.Bandwidth), "bandwidth-used")
-	c.measure("reboot", n, n.Start)
+	c.measure(b, "reboot", n, n.Start)
 
 	n.Kill()
 	n.Wipe()
@@ -165,6 +130,6 @@ func BenchmarkCatchUp(b *testing.B) {
 	if answer := client.Do(b.Context(), http.MethodPost, "/v1/cluster/members/"+n.ID+"/replace", nil, nil); answer.Outcome != harness.OK {
 		b.Fatal(answer)
 	}
-	c.measure("replacement", n, n.Start)
+	c.measure(b, "replacement", n, n.Start)
 	b.ReportMetric(0, "ns/op")
 }

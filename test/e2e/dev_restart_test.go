@@ -20,7 +20,7 @@ func TestDevStartsAgain(t *testing.T) {
 	t.Parallel()
 	// The advised ports are 10 higher, and no other test may have them.
 	args, _ := devArguments(t, filepath.Join(t.TempDir(), "a user's data"), "-o", "json",
-		"--peer-port", strconv.Itoa(harness.FreePorts(t, 13)), "--valkey-port", strconv.Itoa(harness.FreePorts(t, 13)))
+		"--peer-port", strconv.Itoa(harness.FreePorts(t, 13)), "--valkey-port", strconv.Itoa(harness.FreePorts(t, 14)))
 	// A test that runs under nohup would pass on that SIGHUP is ignored.
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)

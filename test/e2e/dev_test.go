@@ -17,14 +17,15 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/input/shell"
+	"tercet.dev/tercet/internal/testing/resptest"
 	"tercet.dev/tercet/test/harness"
 )
 
 // devDocument is what `tercet dev -o json` prints.
 type devDocument struct {
-	Data, Leader string
-	InSync       []string
-	Nodes        []devNode
+	Data, Leader, Connector string
+	InSync                  []string
+	Nodes                   []devNode
 }
 
 type devNode struct {
@@ -36,7 +37,7 @@ type devNode struct {
 func devArguments(t *testing.T, data string, more ...string) (args []string, httpPort int) {
 	httpPort = harness.FreePorts(t, 3)
 	return append([]string{"dev", "--data", data, "--http-port", strconv.Itoa(httpPort), "--peer-port", strconv.Itoa(harness.FreePorts(t, 3)),
-		"--valkey-port", strconv.Itoa(harness.FreePorts(t, 3))}, more...), httpPort
+		"--valkey-port", strconv.Itoa(harness.FreePorts(t, 4))}, more...), httpPort
 }
 
 // startDev starts `tercet dev`.
@@ -179,9 +180,19 @@ func TestDev(t *testing.T) {
 
 	// The leader is killed: the other two go on, and it comes back by itself as another process.
 	leader := slices.IndexFunc(doc.Nodes, func(n devNode) bool { return n.ID == doc.Leader })
-	victim := doc.Nodes[leader]
-	if err := syscall.Kill(victim.Pid, syscall.SIGKILL); err != nil {
-		t.Fatal(err)
+	victim, valkey := doc.Nodes[leader], resptest.Dial(t, doc.Connector)
+	for i := range 10 { // one connection to the connector lasts throughout
+		if err := valkey.Send(resptest.Encode("INCR", "n")); err != nil {
+			t.Fatal(err)
+		}
+		if i == 5 {
+			if err := syscall.Kill(victim.Pid, syscall.SIGKILL); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if reply, err := resptest.ReadRaw(valkey.In); reply != fmt.Sprintf(":%d\r\n", i+1) {
+			t.Fatalf("INCR %d: %q, %v", i+1, reply, err)
+		}
 	}
 	other := harness.NewClient(doc.Nodes[(leader+1)%3].HTTP)
 	defer other.Close()

@@ -112,7 +112,8 @@ func TestDevUpstream(t *testing.T) {
 	t.Parallel()
 	upstream := startRedis(t)
 	args, _ := devArguments(t, filepath.Join(t.TempDir(), "dev"), "-o", "json", "--upstream", upstream, "--upstream-except", "orders*")
-	nodes := document(t, startDev(t, args)).Nodes
+	doc := document(t, startDev(t, args))
+	nodes := doc.Nodes
 	ask := func(addr, want string, words ...string) {
 		t.Helper()
 		_, port, _ := strings.Cut(addr, ":")
@@ -125,6 +126,7 @@ func TestDevUpstream(t *testing.T) {
 		ask(n.Valkey, strconv.Itoa(i+1), "INCR", "visits")
 		ask(n.Valkey, fmt.Sprintf("%d-1", i+1), "XADD", "orders", fmt.Sprintf("%d-1", i+1), "id", "1")
 	}
+	ask(doc.Connector, "3", "GET", "visits")
 	ask(upstream, "3", "GET", "visits")
 	ask(upstream, "0", "EXISTS", "orders")
 	for _, n := range nodes {

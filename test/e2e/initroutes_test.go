@@ -3,9 +3,6 @@ package e2e
 import (
 	"errors"
 	"fmt"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -18,7 +15,7 @@ import (
 // TestInitRoutes pushes to the route of `tercet init --push`, in each framework's production build.
 func TestInitRoutes(t *testing.T) {
 	testenv.Integration(t)
-	useNode24(t)
+	harness.UseNode(t, 24)
 	for name, c := range map[string]struct {
 		files        map[string]string
 		build, entry string
@@ -67,23 +64,4 @@ func TestInitRoutes(t *testing.T) {
 			})
 		})
 	}
-}
-
-// useNode24 puts a Node.js on PATH that these frameworks support, from conda-forge if the installed one is older.
-func useNode24(t *testing.T) {
-	if exec.Command("node", "-e", "process.exit(parseInt(process.versions.node) < 24 ? 1 : 0)").Run() == nil {
-		return
-	}
-	cache, err := os.UserCacheDir()
-	if err != nil {
-		t.Fatal(err)
-	}
-	prefix := filepath.Join(cache, "tercet", "conda-node-24")
-	if _, err := os.Stat(filepath.Join(prefix, "bin", "node")); err != nil {
-		install := exec.Command("micromamba", "create", "--quiet", "--yes", "--prefix", prefix, "--channel", "conda-forge", "nodejs=24")
-		if out, err := install.CombinedOutput(); err != nil {
-			t.Fatalf("this test needs Node.js 24, or micromamba to install it: %v\n%s", err, out)
-		}
-	}
-	t.Setenv("PATH", filepath.Join(prefix, "bin")+":"+os.Getenv("PATH"))
 }

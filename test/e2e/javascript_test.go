@@ -64,7 +64,7 @@ func clientPackageWithNode(t *testing.T) project {
 func TestJavaScriptClient(t *testing.T) {
 	testenv.Integration(t)
 	beside(t)
-	clientPackageWithNode(t).nodeTest("test/*.test.js test/cluster/{send,errors,worker,busy,ahead,push,silence}.test.js")
+	clientPackageWithNode(t).nodeTest("test/*.test.js test/cluster/{send,errors,worker,busy,ahead,push,job,silence}.test.js")
 }
 
 func TestJavaScriptUnderInstrumentation(t *testing.T) {

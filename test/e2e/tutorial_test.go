@@ -34,7 +34,12 @@ func TestTutorial(t *testing.T) {
 
 func TestRecipes(t *testing.T) {
 	testenv.Integration(t)
-	followPage(t, "recipes.md")
+	followSteps(t, repositoryFile(t, "examples/recipes/README.md"))
+}
+
+func TestOneJobPage(t *testing.T) {
+	testenv.Integration(t)
+	followPage(t, "one-job.md")
 }
 
 func TestTestingPage(t *testing.T) {
@@ -76,13 +81,13 @@ func followSteps(t *testing.T, page string) {
 		t.Fatal(err)
 	}
 	args, port := devArguments(t, filepath.Join(dir, "tercet-data"), flags...)
-	nodes := document(t, startDev(t, args)).Nodes
+	doc := document(t, startDev(t, args))
 
 	const separator = "--- exit status"
 	for _, step := range steps {
 		script += step[1] + "echo \"" + separator + " $?\"\n"
 	}
-	_, valkeyPort, err := net.SplitHostPort(nodes[0].Valkey)
+	_, valkeyPort, err := net.SplitHostPort(doc.Connector)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -91,7 +96,7 @@ func followSteps(t *testing.T, page string) {
 		"valkey-cli -p 6379", "redis-cli --no-raw -p "+valkeyPort, // prints replies as in a terminal
 	).Replace(script)
 	var servers []string
-	for i, node := range nodes {
+	for i, node := range doc.Nodes {
 		script = strings.ReplaceAll(script, "127.0.0.1:"+strconv.Itoa(7301+i), "127.0.0.1:"+strconv.Itoa(port+i))
 		servers = append(servers, node.HTTP)
 	}

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// TestClientRecipesOnTheProductionCluster runs the recipes of docs/sentinel.md. No write may fail or be repeated while a follower is
+// TestClientRecipesOnTheProductionCluster runs examples/sentinel/README.md. No write may fail or be repeated while a follower is
 // silent, and every client must leave a leader that is silent, frozen or dead.
 func TestClientRecipesOnTheProductionCluster(t *testing.T) {
 	groups := map[string]func(*testing.T, *production) []framework{

@@ -7,11 +7,11 @@ import (
 	"testing"
 )
 
-// TestDocumentedLines checks that each line of code in the manual is in a driver, where the other tests run it.
+// TestDocumentedLines checks that each line of code in the Sentinel recipes is in a driver, where the other tests run it.
 func TestDocumentedLines(t *testing.T) {
 	var page []byte
-	for _, name := range []string{"job-frameworks.md", "sentinel.md"} {
-		text, err := os.ReadFile("../../docs/" + name)
+	for _, name := range []string{"frameworks.md", "README.md"} {
+		text, err := os.ReadFile("../../examples/sentinel/" + name)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -34,6 +34,16 @@ type ledger struct {
 	addedAt, ranAt time.Time
 	// pause is the longest that a job has taken to be accepted, or the longest time in which none ran.
 	pause time.Duration
+	// slow is set for a worker that forks for each job.
+	slow bool
+}
+
+// scaled gives a slow worker a quarter of a number of jobs.
+func (l *ledger) scaled(jobs int) int {
+	if l.slow {
+		return jobs / 4
+	}
+	return jobs
 }
 
 // ledgers run side by side on one cluster.
@@ -105,10 +115,10 @@ func (all ledgers) flow() {
 		var waiting []string
 		for i, l := range all {
 			l.poll()
-			if !l.adding() && time.Since(l.addedAt) >= jobInterval && len(l.added)-l.ran < backlogMax {
+			if !l.adding() && time.Since(l.addedAt) >= jobInterval && len(l.added)-l.ran < l.scaled(backlogMax) {
 				l.enter(l.nextName())
 			}
-			if len(l.jobsRun(l.added[first[i]:], 1)) < jobsPerFault {
+			if len(l.jobsRun(l.added[first[i]:], 1)) < l.scaled(jobsPerFault) {
 				waiting = append(waiting, l.name)
 			}
 		}

@@ -42,10 +42,15 @@ func (n *namespace) command(argv ...string) []string { return slices.Concat(n.en
 
 // drop discards the packets to and from an address. It does so on their arrival, so that their sender gets no error.
 func (n *namespace) drop(address string) (heal func()) {
+	return n.filter("chain in { type filter hook input priority 0; ip daddr " + address + " drop; ip saddr " + address + " drop; };")
+}
+
+// filter applies chains of nftables until heal is called.
+func (n *namespace) filter(chains string) (heal func()) {
 	nft := func(rules string) {
 		output(n.t, []string{"PATH=" + os.Getenv("PATH") + ":/usr/sbin"}, n.command("nft", rules)...)
 	}
-	nft("table ip silence { chain in { type filter hook input priority 0; ip daddr " + address + " drop; ip saddr " + address + " drop; }; }")
+	nft("table ip silence { " + chains + " }")
 	return func() { nft("delete table ip silence") }
 }
 

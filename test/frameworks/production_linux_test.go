@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/sys/slowdisk"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -78,7 +79,35 @@ func (p *production) decode(script string, into any) {
 }
 
 func (p *production) start(h *host) {
-	h.Process = harness.StartProcess(p.t, filepath.Join(p.dir, h.id+".log"), p.dir, nil, p.command("sh", "-c", "exec "+h.command)...)
+	argv := []string{"sh", "-c", "exec " + h.command}
+	if os.Geteuid() == 0 {
+		argv = append([]string{"setpriv", "--keep-groups", "--regid", h.group()}, argv...)
+	}
+	env := []string{slowdisk.Variable + "=" + p.syncDelayFile(h)}
+	h.Process = harness.StartProcess(p.t, filepath.Join(p.dir, h.id+".log"), p.dir, env, p.command(argv...)...)
+}
+
+// group is the ID of a group that has only this node. It tells its connections from the others', which all come from 127.0.0.1.
+func (h *host) group() string { return "6000" + strings.TrimPrefix(h.id, "n") }
+
+// cutOff drops a node's traffic with the other nodes, while its clients still reach it. It needs root.
+func (p *production) cutOff(h *host) (heal func()) {
+	return p.filter(fmt.Sprintf(`chain out { type filter hook output priority 0; meta skgid %s tcp dport 7400 meta mark set 1; };
+		chain in { type filter hook input priority 0; meta mark 1 drop; ip daddr %s tcp dport 7400 drop; ip saddr %[2]s tcp sport 7400 drop; };`,
+		h.group(), h.address))
+}
+
+func (p *production) syncDelayFile(h *host) string { return filepath.Join(p.dir, h.id+".sync-delay") }
+
+// slowDown makes each sync of a node's log take 200 ms.
+func (p *production) slowDown(h *host) (heal func()) {
+	set := func(delay time.Duration) {
+		if err := slowdisk.Set(p.syncDelayFile(h), delay); err != nil {
+			p.t.Fatal(err)
+		}
+	}
+	set(200 * time.Millisecond)
+	return func() { set(0) }
 }
 
 // freeze stops a node's process. Its host still accepts connections.
@@ -125,7 +154,7 @@ func (p *production) byRole() []*host {
 // sentinel, which is the worst case if it goes silent.
 func (p *production) prepare() (env []string) {
 	const firstScript = "\n(?s:.*?)```sh\n((?s:.*?))```"
-	script := inManual(p.t, "sentinel.md", "## Clients"+firstScript)[0][1]
+	script := inManual(p.t, "../examples/sentinel/README.md", "# Sentinel recipes"+firstScript)[0][1]
 	for i, h := range p.byRole() {
 		script = strings.ReplaceAll(script, fmt.Sprintf("q%d.example.com", i+1), h.address)
 	}

@@ -14,7 +14,7 @@ var resqueConnection = framework{name: "Resque's connection", commands: func(tb 
 	return roles(current(tb, "ruby", "sidekiq/resque_connection.rb")...)
 }}
 
-// forRecipes runs a test with the recipes of docs/job-frameworks.md, in two groups, because some use the same keys.
+// forRecipes runs a test with the recipes of examples/sentinel, in two groups, because some use the same keys.
 func forRecipes(t *testing.T, test func(t *testing.T, recipes []framework)) {
 	groups := map[bool][]framework{}
 	for _, f := range slices.Concat(frameworks, []framework{huey, djangoRQ, resqueConnection}) {

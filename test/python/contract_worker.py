@@ -6,7 +6,7 @@ from os import environ
 import httpx2
 from vercel.queue import Message
 
-from tercet_queue import FinalError, subscribe
+from tercet_queue import FinalError, Snooze, subscribe
 from tercet_queue.worker import run
 
 is_async = sys.argv[1] == "async"
@@ -24,6 +24,8 @@ def post(message):
 def check(response):
     if response.text.startswith("final"):
         raise FinalError(response.text)
+    if response.text.startswith("snooze"):
+        raise Snooze(1)
     if response.status_code != 200:
         raise RuntimeError(response.text)
 

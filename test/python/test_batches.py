@@ -5,8 +5,8 @@ import os
 import unittest
 from datetime import datetime, timedelta, timezone
 
-from support import receive
-from tercet_queue import BatchItem, Status, Topic
+from support import http, receive
+from tercet_queue import BatchItem, Found, Status, Topic, find_message
 
 
 def gather(sends):
@@ -73,6 +73,26 @@ class Limits(unittest.TestCase):
         self.assertCountEqual(codes, ["stored"] * 38 + ["topic_full"] * 23)
         self.assertEqual(large.code, "quota_exceeded")
         self.assertIsInstance(small, str)
+
+    def test_one_job(self):
+        topic = Topic("one-job", int)
+        id, again = (topic.send(7, idempotency_key="k") for _ in "12")
+        self.assertEqual((id.duplicate, again.duplicate), (False, True))
+        leases = f"/api/v3/topic/{topic.name}/consumer/test/lease/"
+        for reason in "cause", "effect":
+            (message,) = receive(topic.name, 10)
+            self.assertFalse(topic.retry(id, "test"))
+            release = {"release": True, "visibilityTimeoutSeconds": 600}
+            release["reason"] = reason
+            http.patch(leases + message["receiptHandle"], json=release)
+            self.assertEqual(topic.status(id, "test").state, "waiting")
+            self.assertTrue(topic.retry(id, "test"))
+        status = Status("ready", 2, last_error="effect", first_error="cause")
+        self.assertEqual(find_message(id), Found(topic.name, 7, {"test": status}))
+        self.assertFalse(topic.cancel(id))
+        self.assertTrue(topic.cancel(id, "test"))
+        self.assertEqual(topic.status(id, "test").state, "cancelled")
+        self.assertFalse(topic.retry(id, "test"))
 
     def test_reminders(self):
         topic = Topic("reminders", int)

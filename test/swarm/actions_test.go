@@ -139,6 +139,8 @@ var actions = []*action{
 		shapes: "three upgrade " + routed},
 	{name: "flap", world: (*world).flap, weight: 4, always: true, alone: true, shapes: "three",
 		params: "node=leader|leader|leader|0|1 by=kill|pause|partition|partition|partition"},
+	{name: "move-connections", world: (*world).moveConnections, weight: 2, alone: true, shapes: "three",
+		params: "node=leader|leader|leader|0|1 by=kill|stop|pause|partition", covers: "connect"},
 	{name: "delay", world: (*world).delay, sudden: true, weight: 3, shapes: "three " + routed,
 		params: anyNode + " direction=in|out ms=|20|300|1500 peer=||0|1|5 connection=|||0|1|2|3|4|5|6|7"},
 	{name: "interrupt-upstream", world: (*world).interruptUpstream, weight: 4, always: true, shapes: "gateway",

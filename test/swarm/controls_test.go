@@ -110,6 +110,11 @@ var sabotages = []struct {
 		defer jobs.stop()
 		jobs.expectProgress(stallTime)
 	}, func(a *app, _ *node) { a.configureGroup(args{"group": "g", "paused": "1"}) }},
+	{"connector", func(a *app) {
+		load := a.w.startConnected(a.topic)
+		defer load.finish()
+		load.expectProgress()
+	}, func(a *app, _ *node) { resptest.Dial(a.w, a.w.reachable(0).Valkey).Do("INCR", a.topic+":counter") }},
 	{"stuck", func(a *app) { a.unlocked(func() { a.w.await(time.Second, (*app).liftLimits) }) }, func(a *app, _ *node) {
 		a.configureTopic(args{"paused": "1"})
 		a.w.stop(a.w.reachable(0), false)

@@ -29,6 +29,8 @@ var exemptions = map[string]string{
 	"the nodes run without TLS": "POST /v1/cluster/authority/rotate, POST /v1/cluster/tokens, DELETE /v1/cluster/tokens/{id}, " +
 		"cluster authority rotate, cluster token create, cluster token revoke, cluster init, cluster finish, cluster renew, cluster change, cluster restore, setup",
 	"the model has a fixed number of zones": "DELETE /v1/cluster/members/{id}, PUT /v1/cluster/zones, cluster remove, cluster zones",
+	"the model has no operations on one job": "POST G/messages/{messageId}/retry, POST G/messages/{messageId}/cancel, POST G/cancel, " +
+		"message retry",
 	"the model has only schedules that always run": "DELETE /v1/schedules/{name}, POST /v1/schedules/{name}/pause, " +
 		"POST /v1/schedules/{name}/resume, POST /v1/schedules/{name}/run, schedule delete, schedule pause, schedule resume, schedule run",
 	"the model has no Valkey users, rotations or residency": "PUT /v1/acl/users/{name}, DELETE /v1/acl/users/{name}, user set, " +

@@ -76,8 +76,8 @@ func TestSwarm(t *testing.T) {
 func TestFixedSeeds(t *testing.T) {
 	testenv.Integration(t)
 	c := &campaign{t: t, end: time.Now().Add(90 * time.Second)}
-	// Few generated scenarios end with a dead letter that must have a notice, or get to real workers in time.
-	for _, name := range []string{"notices-through-failovers", "silent-nodes-under-workers"} {
+	// Few generated scenarios end with a dead letter that must have a notice, or get to real workers or a connector in time.
+	for _, name := range []string{"notices-through-failovers", "silent-nodes-under-workers", "faults-under-a-connector"} {
 		text, err := os.ReadFile("testdata/" + name + ".txt")
 		if err != nil {
 			t.Fatal(err)

@@ -4,7 +4,8 @@
 //
 // The worker also gets CONTRACT_GROUP, CONTRACT_CONCURRENCY, CONTRACT_LEASE_SECONDS, CONTRACT_SHUTDOWN_SECONDS and sometimes
 // CONTRACT_START. Its handler posts the payload to CONTRACT_HANDLER_URL?id=ID&count=DELIVERIES and waits. It returns after 200, and
-// otherwise fails with the response's text. The error is final if that text starts with "final".
+// otherwise fails with the response's text. The error is final if that text starts with "final", and a snooze of one second if it starts
+// with "snooze".
 //
 // The sender sends each line of its input as JSON, and then prints "ok", or "error" and the cause. That has the word
 // "unknown" if the message may be stored.
@@ -54,6 +55,9 @@ var scenarios = []scenario{
 	{"bad-responses", badResponses},
 	{"long-handler", longHandler},
 	{"lost-lease", lostLease},
+	{"cancelled-job", cancelledJob},
+	{"snoozed-job", snoozedJob},
+	{"redriven-job", redrivenJob},
 	{"killed-worker", killedWorker},
 	{"killing-job", killingJob},
 	{"suspect-waits", suspectWaits},

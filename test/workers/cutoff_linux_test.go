@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -28,13 +29,14 @@ type cutOff struct {
 	certificates   *harness.Certificates
 	victim, leader *harness.Node
 	fault          string
+	haproxy        *harness.Process
 }
 
 // startCutOff prepares a fault: "leader" or "follower" loses both peers, "link" is that of a follower to the leader, and
 // "killed" and "frozen" hit the leader.
-func startCutOff(tb testing.TB, fault string, balanced bool) *cutOff {
+func startCutOff(tb testing.TB, fault string, balanced bool, args ...string) *cutOff {
 	c := &cutOff{network: harness.NewNetwork(tb), certificates: harness.NewCertificates(tb, tb.TempDir()), fault: fault}
-	o := harness.Options{TLS: c.certificates, Token: adminToken}
+	o := harness.Options{TLS: c.certificates, Token: adminToken, Args: args}
 	nodes := c.network.NewCluster("", o)
 	for _, n := range nodes.Nodes {
 		c.network.Start(n)
@@ -79,17 +81,26 @@ func (c *cutOff) startHAProxy(tb testing.TB) string {
 	config := strings.NewReplacer(
 		"10.0.0.1:7300", c.Nodes[0].HTTP, "10.0.0.2:7300", c.Nodes[1].HTTP, "10.0.0.3:7300", c.Nodes[2].HTTP,
 		"bind :443", "bind "+address, "/etc/haproxy/tls/ca.pem", c.ca, "/etc/haproxy/tls", dir, "queue.example.com", "localhost",
+		"option forwardfor", "option forwardfor\n    option log-health-checks",
 	).Replace(read("../../deploy/haproxy/tercet.cfg"))
+	if os.Geteuid() != 0 {
+		config = strings.NewReplacer("user haproxy", "", "group haproxy", "").Replace(config)
+	}
 	pem := read(c.certificates.ServerCert) + read(c.certificates.ServerKey)
 	for name, content := range map[string]string{"haproxy.cfg": config, "queue.pem": pem} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600); err != nil {
 			tb.Fatal(err)
 		}
 	}
-	haproxy := harness.StartProcess(tb, filepath.Join(dir, "log"), dir, nil, "haproxy", "-db", "-f", "haproxy.cfg")
+	c.haproxy = harness.StartProcess(tb, filepath.Join(dir, "log"), dir, nil, "haproxy", "-db", "-f", "haproxy.cfg")
 	harness.Until(tb, patience, "HAProxy to listen", func() error {
-		if !haproxy.Alive() {
-			tb.Fatalf("HAProxy has exited:\n%s", haproxy.Log())
+		if !c.haproxy.Alive() {
+			tb.Fatalf("HAProxy has exited:\n%s", c.haproxy.Log())
+		}
+		for _, n := range c.Nodes { // until then, one slow check would mark it as down
+			if !regexp.MustCompile(n.ID + ` succeeded.* UP`).MatchString(c.haproxy.Log()) {
+				return fmt.Errorf("%s has passed no check", n.ID)
+			}
 		}
 		conn, err := tls.Dial("tcp", address, c.certificates.Client)
 		if err == nil {

@@ -17,7 +17,7 @@ import (
 const execWorker = `case $CONTRACT_START in beginning) start=--earliest;; end) start=--latest;; esac
 exec "$CONTRACT_TERCET" receive "$CONTRACT_TOPIC" --group "$CONTRACT_GROUP" --worker $start \
 	--parallel "$CONTRACT_CONCURRENCY" --lease "$CONTRACT_LEASE_SECONDS"s --shutdown-timeout "$CONTRACT_SHUTDOWN_SECONDS"s \
-	--reject-status 65 --exec '"$CONTRACT_TEST" exec-handler; exit $?'`
+	--reject-status 65 --snooze-status 75 --snooze-delay 1s --exec '"$CONTRACT_TEST" exec-handler; exit $?'`
 
 // `tercet send` takes a topic's full name, also in a preview.
 const execSender = `while read -r line; do

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/client"
 	"tercet.dev/tercet/test/harness"
 )
@@ -30,6 +31,9 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, err)
 		if errors.Is(err, client.ErrFinal) {
 			os.Exit(65)
+		}
+		if snoozes(err) {
+			os.Exit(75)
 		}
 		os.Exit(1)
 	}
@@ -75,7 +79,7 @@ func goWorker() error {
 	o.ShutdownTimeout, _ = time.ParseDuration(os.Getenv("CONTRACT_SHUTDOWN_SECONDS") + "s")
 	return c.Consume(ctx, os.Getenv("CONTRACT_TOPIC"), os.Getenv("CONTRACT_GROUP"), func(ctx context.Context, d *client.Delivery) error {
 		err := callHandler(ctx, d.ID, strconv.Itoa(d.Attempt), bytes.NewReader(d.Body))
-		if err != nil && d.Attempt%2 == 0 && !errors.Is(err, client.ErrFinal) {
+		if err != nil && d.Attempt%2 == 0 && !errors.Is(err, client.ErrFinal) && !snoozes(err) {
 			panic(err) // the other way to fail
 		}
 		return err
@@ -114,8 +118,16 @@ func callHandler(ctx context.Context, id, count string, body io.Reader) error {
 	if bytes.HasPrefix(text, []byte("final")) {
 		return client.Final(errors.New(string(text)))
 	}
+	if bytes.HasPrefix(text, []byte("snooze")) {
+		return client.Snooze(time.Second)
+	}
 	if res.StatusCode != http.StatusOK {
 		return errors.New(string(text))
 	}
 	return err
+}
+
+func snoozes(err error) bool {
+	_, ok := errors.AsType[*api.SnoozeError](err)
+	return ok
 }

@@ -58,7 +58,7 @@ func (a application) httpClient() *client.Client {
 	return c
 }
 
-// valkeyClient connects through the sentinels, with the timeouts of docs/sentinel.md.
+// valkeyClient connects through the sentinels, with the timeouts of examples/sentinel.
 func (a application) valkeyClient(user string) valkey.Client {
 	dialer := net.Dialer{Timeout: time.Second, KeepAlive: time.Second}
 	c, err := valkey.NewClient(valkey.ClientOption{

@@ -7,5 +7,5 @@ const tls = { ca: readFileSync(ca) };
 export const redis = {
   sentinels, name: "mymaster", password, sentinelPassword: password,
   tls, sentinelTLS: tls, enableTLSForSentinelMode: true,
-  failoverDetector: true, sentinelCommandTimeout: 1000, connectTimeout: 1000,
+  failoverDetector: true, sentinelCommandTimeout: 1000, connectTimeout: 1000, sentinelReconnectStrategy: () => 500,
 };

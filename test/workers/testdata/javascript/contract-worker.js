@@ -1,5 +1,5 @@
 import { consume } from "./lib/tercet/consume.js";
-import { FinalError } from "./lib/tercet/index.js";
+import { FinalError, Snooze } from "./lib/tercet/index.js";
 
 const { env } = process;
 
@@ -8,6 +8,7 @@ async function handler(payload, { messageId, deliveryCount, signal }) {
   const response = await fetch(url, { method: "POST", body: JSON.stringify(payload), signal });
   const text = await response.text();
   if (text.startsWith("final")) throw new FinalError(text);
+  if (text.startsWith("snooze")) throw new Snooze(1);
   if (response.status !== 200) throw new Error(text);
 }
 

@@ -1,0 +1,104 @@
+package timing
+
+import (
+	"bytes"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"tercet.dev/tercet/internal/testing/redistest"
+	"tercet.dev/tercet/internal/testing/resptest"
+	"tercet.dev/tercet/test/harness"
+)
+
+// pipelineMax is how many repetitions of a case are sent at once, so that the time is the commands' and not that of waking processes.
+const pipelineMax = 512
+
+// A side is Tercet or Valkey.
+type side struct {
+	b    *testing.B
+	name string
+	conn *resptest.Conn
+	servers
+}
+
+// exchange sends encoded commands, and reads that many replies, of which none may be an error.
+func (s side) exchange(request []byte, replies int) {
+	err := s.conn.Send(request)
+	for ; replies > 0 && err == nil; replies-- {
+		var reply resptest.Reply
+		if reply, err = resptest.Read(s.conn.In); reply.Kind == '-' {
+			s.b.Errorf("%s: %.80q: %s", s.name, request, reply.Text)
+		}
+	}
+	if err != nil {
+		s.b.Fatalf("%s: %.80q: %v", s.name, request, err)
+	}
+}
+
+func (s side) do(commands ...[]string) {
+	for batch := range slices.Chunk(commands, 200) {
+		s.exchange(encode(batch), len(batch))
+	}
+}
+
+func encode(commands [][]string) (request []byte) {
+	for _, words := range commands {
+		request = append(request, resptest.Encode(words...)...)
+	}
+	return request
+}
+
+// repeat returns the function that runs commands n times.
+func (s side) repeat(commands [][]string) func(n int) {
+	request := encode(commands)
+	return func(n int) {
+		for ; n > 0 && !s.b.Failed(); n -= pipelineMax {
+			times := min(n, pipelineMax)
+			s.exchange(bytes.Repeat(request, times), times*len(commands))
+		}
+	}
+}
+
+func startValkey(b *testing.B) side {
+	durable := []string{"--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", "0"}
+	primary := redistest.StartProgram(b, "valkey-server", durable...)
+	s := side{b, "Valkey", resptest.Dial(b, primary.Addr()), servers{primary.Process().Pid}}
+	for range 2 {
+		replica := redistest.StartProgram(b, "valkey-server", append([]string{"--replicaof", fmt.Sprint("127.0.0.1 ", primary.Port)}, durable...)...)
+		s.servers = append(s.servers, replica.Process().Pid)
+	}
+	s.do([]string{"SET", "ready", "1"}, []string{"WAIT", "2", "0"})
+	return s
+}
+
+func BenchmarkCommands(b *testing.B) {
+	const script, sha = "return 1", "e0e1f9fabfc9d4800c877a703b823ac0578ff8db"
+	const library = "#!lua name=one\nredis.register_function{function_name = 'one', callback = function() return 1 end, flags = {'no-writes'}}"
+	c := harness.Start(b, harness.Options{})
+	tercet, valkey := side{b, "Tercet", resptest.Dial(b, c.Leader().Valkey), serversOf(c)}, startValkey(b)
+	cases, _ := readCases(b)
+	selected := regexp.MustCompile(*only)
+	var rows []row
+	for db, shape := range shapes {
+		for _, s := range []side{valkey, tercet} {
+			s.do([]string{"SCRIPT", "LOAD", script}, []string{"FUNCTION", "LOAD", "REPLACE", library}, []string{"SELECT", strconv.Itoa(db)})
+			s.do(shape.fill()...)
+		}
+		expand := strings.NewReplacer("{100}", strings.Join(numbered("m%d", 0, 100), " "), "{db}", strconv.Itoa(db), "{sha}", sha)
+		for _, c := range cases {
+			if !selected.MatchString(c.name) {
+				continue
+			}
+			var commands [][]string
+			for _, command := range c.commands {
+				commands = append(commands, strings.Fields(expand.Replace(command)))
+			}
+			rows = append(rows, row{c.name, shape.name, tercet.cost(b, tercet.repeat(commands)), valkey.cost(b, valkey.repeat(commands))})
+		}
+	}
+	report(b, "Valkey", rows)
+}
