@@ -135,20 +135,37 @@ func cutOffPrograms(tb testing.TB, balanced bool) map[string]program {
 	return programs
 }
 
-// TestCutOffNode checks that no call fails, and that each client goes on. BenchmarkCutOffNode measures how soon.
+// holdPublish sends the victim a publish, which it holds and then refuses. The channel gets that answer.
+func (c *cutOff) holdPublish(tb testing.TB) <-chan harness.Published {
+	client, answer := c.victim.NewClient(), make(chan harness.Published, 1)
+	tb.Cleanup(client.Close)
+	go func() { answer <- client.Publish(tb.Context(), "held", nil, nil) }()
+	return answer
+}
+
+// TestCutOffNode checks that no call fails, and that each client goes on before the node refuses the requests that it holds.
+// BenchmarkCutOffNode measures how soon.
 func TestCutOffNode(t *testing.T) {
 	testenv.Integration(t)
 	for _, name := range []string{"urls/leader", "urls/follower", "urls/link", "haproxy/leader", "haproxy/killed"} {
 		t.Run(name, func(t *testing.T) {
 			route, fault, _ := strings.Cut(name, "/")
 			programs := cutOffPrograms(t, route == "haproxy")
-			startCutOff(t, fault, route == "haproxy").endure(t, programs, func(loads map[string]*load) {
+			c := startCutOff(t, fault, route == "haproxy")
+			c.endure(t, programs, func(loads map[string]*load) {
+				var refused <-chan harness.Published
+				if fault != "killed" {
+					refused = c.holdPublish(t)
+				}
 				harness.Until(t, patience, "every client to go on", func() (err error) {
 					for name, l := range loads {
 						sent, handled := l.sent.Load(), l.handled.Load()
 						if sent < 5 || handled < 20 && programs[name].worker != nil {
 							err = errors.Join(err, fmt.Errorf("%s has sent %d and handled %d", name, sent, handled))
 						}
+					}
+					if err != nil && len(refused) > 0 {
+						t.Fatalf("clients have waited for the node's refusal (%v):\n%v", <-refused, err)
 					}
 					return err
 				})
