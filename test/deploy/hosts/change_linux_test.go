@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-const inS3 = "s3://acme/tercet"
+const inS3, withHostsKey = "s3://acme/tercet", " --backup-credentials hosts.key"
 
 // TestChangesReachAReplacementAndARestore changes each setting, replaces a host, and then loses all hosts.
 func TestChangesReachAReplacementAndARestore(t *testing.T) {
@@ -16,7 +16,7 @@ func TestChangesReachAReplacementAndARestore(t *testing.T) {
 		s.install(1, 2, 3)
 		bucket := s.serveBucket()
 		s.allowPushes(1, 2, 3)
-		s.run(withInitOptions(s.commands("production.md", "Set it up"), "--backup-credentials hosts.key --backup-keep 2"))
+		s.run(withInitOptions(s.commands("production.md", "Set it up"), "--backup-keep 2"))
 		ledger := s.newApplication().startLedger()
 
 		const processes = "for i in 1 2 3; do ssh q$i" + mainPID + "; done"

@@ -10,7 +10,7 @@ import (
 func TestBackupToADirectoryAndRestore(t *testing.T) {
 	onSite(t, func(s *site) {
 		s.install(1, 2, 3)
-		steps := strings.Replace(s.commands("production.md", "Set it up"), "--valkey --backup s3://acme/tercet", "--backup /var/lib/nfs --backup-keep 30", 1)
+		steps := strings.Replace(s.commands("production.md", "Set it up"), "--valkey --backup "+inS3+withHostsKey, "--backup /var/lib/nfs --backup-keep 30", 1)
 		s.fails("ssh q1 mkdir /var/lib/nfs\n"+steps, "the timer's user cannot use", "permission denied")
 		s.run("for i in 1 2 3; do ssh q$i install -d -o tercet /var/lib/nfs; done\n"+steps, "prod/first-backup")
 		s.run(startBackup(2), "from node n1")

@@ -12,7 +12,7 @@ func TestLostDirectory(t *testing.T) {
 	onSite(t, func(s *site) {
 		const dest = "s3://acme/stage1" // contains the prefix of an age key
 		founding := func(heading string) string {
-			return withInitOptions(strings.Replace(s.commands("production.md", heading), inS3, dest, 1), "--backup-credentials hosts.key")
+			return strings.Replace(s.commands("production.md", heading), inS3, dest, 1)
 		}
 		s.install(1, 2, 3)
 		bucket := s.serveBucket()

@@ -49,10 +49,9 @@ func (s *site) setUp() {
 		s.Fatalf("want five commands: %q", steps)
 	}
 	// These hosts have no role, and the operator's credentials must not stand in for it.
-	s.run(steps[0], steps[1:]...)
+	s.run(strings.TrimSuffix(steps[0], withHostsKey), steps[1:]...)
 	const withCredentials = "AWS_ACCESS_KEY_ID=$AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY=$AWS_SECRET_ACCESS_KEY sudo --preserve-env "
 	s.fails(strings.Replace(steps[1], "sudo ", withCredentials, 1), "the timer's user cannot use s3://acme/tercet")
-	steps[0] += " --backup-credentials hosts.key"
 	s.run(steps[0])
 	s.fails("ssh q2.example.com sudo tercet setup < prod/n1.bundle", "this host is q2.example.com")
 	s.run(steps[1] + "\n" + steps[2])

@@ -53,7 +53,7 @@ func TestRestoreFromADirectory(t *testing.T) {
 		const dest, mounted = "nfs/tercet", "/mnt/backups/tercet"
 		s.install(1, 2, 3)
 		s.run("ssh q1 install -d -o tercet " + mounted)
-		s.run(strings.Replace(s.commands("production.md", "Set it up"), inS3, mounted, 1) + "\nrm -r prod/first-backup")
+		s.run(strings.Replace(s.commands("production.md", "Set it up"), inS3+withHostsKey, mounted, 1) + "\nrm -r prod/first-backup")
 		ledger := s.newApplication().startLedger()
 		s.run(startBackup(2), "created backup")
 		saved := ledger.advance()
