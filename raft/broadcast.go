@@ -2,9 +2,7 @@ package raft
 
 import (
 	"context"
-	"sync"
 
-	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/notify"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
@@ -22,34 +20,13 @@ const kindAsk = peer.KindUser + 50
 // OnBroadcast sets the handler for messages that other nodes broadcast. It must not block for long.
 func (n *Node) OnBroadcast(answer func(payload []byte) []byte) { n.broadcast.Store(&answer) }
 
-// Broadcast sends payload to all other connected nodes and returns their responses. It is best effort: a node that is down, or does
+// Broadcast sends payload to all other connected nodes and returns their responses. It is best effort: a node that is down or silent, or does
 // not respond before ctx ends, is omitted. Two broadcasts arrive in order if the second starts after the first has returned.
 func (n *Node) Broadcast(ctx context.Context, payload []byte) [][]byte {
 	if notify.CarriesMessages(ctx) {
 		return n.fanout.Send(ctx, payload)
 	}
-	var (
-		mu      sync.Mutex
-		wg      sync.WaitGroup
-		answers [][]byte
-	)
-	for id := range n.mesh.Peers() {
-		if id == peerID(n.id) || !n.mesh.Connected(id) {
-			continue
-		}
-		wg.Go(func() {
-			answer, err := n.mesh.Call(ctx, id, kindBroadcast, payload)
-			if err != nil {
-				n.log.Debug("broadcast failed", "to", proto.NodeID(id), "error", err)
-				return
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			answers = append(answers, answer)
-		})
-	}
-	wg.Wait()
-	return answers
+	return n.fanout.Ask(ctx, payload)
 }
 
 func (n *Node) serveBroadcast(payload []byte) []byte {

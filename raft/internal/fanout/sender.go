@@ -27,8 +27,12 @@ const (
 	KindMissed = peer.KindUser + 52
 )
 
-// patience bounds the wait for a connection and for the disk. It is also the interval between attempts.
-const patience = 500 * time.Millisecond
+const (
+	// patience bounds the wait for a connection and for the disk. It is also the interval between attempts.
+	patience = 500 * time.Millisecond
+	// silentPatience is the wait for a silent node. It is not zero, because all others look silent to a node that wakes from a pause.
+	silentPatience = 20 * time.Millisecond
+)
 
 // Sender sends messages, and keeps track of the nodes that may have missed one.
 type Sender struct {
@@ -36,6 +40,8 @@ type Sender struct {
 	tasks *tasks.Group
 	log   hclog.Logger
 	wake  chan struct{}
+
+	silentAfter time.Duration
 
 	// The file at path lists the nodes in doubts, so that a restart does not forget them. saving guards it.
 	fs     disk.FS
@@ -59,9 +65,11 @@ type doubt struct {
 
 func (d doubt) open() bool { return d.late > 0 || d.failed > d.reported }
 
-// NewSender returns a sender that keeps its state in the file at path.
-func NewSender(mesh *peer.Mesh, group *tasks.Group, fs disk.FS, path string, log hclog.Logger) *Sender {
-	s := &Sender{mesh: mesh, tasks: group, log: log, wake: make(chan struct{}, 1), fs: fs, path: path, doubts: map[peer.ID]doubt{}}
+// NewSender returns a sender that keeps its state in the file at path. It hardly waits for a node that it has not heard for
+// silentAfter.
+func NewSender(mesh *peer.Mesh, silentAfter time.Duration, group *tasks.Group, fs disk.FS, path string, log hclog.Logger) *Sender {
+	s := &Sender{mesh: mesh, tasks: group, log: log, wake: make(chan struct{}, 1), silentAfter: silentAfter,
+		fs: fs, path: path, doubts: map[peer.ID]doubt{}}
 	var ids []peer.ID
 	if saved, err := smallfile.Read(fs, path); err == nil && json.Unmarshal(saved, &ids) == nil {
 		for _, id := range ids {
@@ -73,13 +81,30 @@ func NewSender(mesh *peer.Mesh, group *tasks.Group, fs disk.FS, path string, log
 
 // Send sends a message to all other nodes, and returns the responses that arrive before ctx ends. payload must never change.
 func (s *Sender) Send(ctx context.Context, payload []byte) (responses [][]byte) {
+	return s.gather(ctx, payload, s.send)
+}
+
+// Ask is like Send for a payload that a node may miss unnoticed.
+func (s *Sender) Ask(ctx context.Context, payload []byte) (responses [][]byte) {
+	return s.gather(ctx, payload, s.ask)
+}
+
+// gather calls send for all nodes at once. A silent node keeps its connection for seconds, and must not hold up every command
+// meanwhile.
+func (s *Sender) gather(ctx context.Context, payload []byte, send func(context.Context, peer.ID, []byte) ([]byte, bool)) (responses [][]byte) {
 	var (
 		mu sync.Mutex
 		wg sync.WaitGroup
 	)
 	for id := range s.mesh.Peers() {
 		wg.Go(func() {
-			if response, ok := s.send(ctx, id, payload); ok {
+			ctx := ctx
+			if time.Since(s.mesh.LastHeard(id)) > s.silentAfter {
+				var cancel context.CancelFunc
+				ctx, cancel = context.WithTimeout(ctx, silentPatience)
+				defer cancel()
+			}
+			if response, ok := send(ctx, id, payload); ok {
 				mu.Lock()
 				defer mu.Unlock()
 				responses = append(responses, response)
@@ -88,6 +113,17 @@ func (s *Sender) Send(ctx context.Context, payload []byte) (responses [][]byte) 
 	}
 	wg.Wait()
 	return responses
+}
+
+func (s *Sender) ask(ctx context.Context, id peer.ID, payload []byte) (response []byte, ok bool) {
+	if !s.mesh.Connected(id) {
+		return nil, false
+	}
+	response, err := s.mesh.Call(ctx, id, KindMessage, payload)
+	if err != nil {
+		s.log.Debug("broadcast failed", "to", id, "error", err)
+	}
+	return response, err == nil
 }
 
 func (s *Sender) send(ctx context.Context, id peer.ID, payload []byte) (response []byte, ok bool) {

@@ -5,6 +5,7 @@ import (
 	"net"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -49,7 +50,7 @@ func newLink(t *testing.T) *link {
 func (l *link) restart() {
 	group := tasks.New()
 	l.Cleanup(func() { group.Stop(); group.Wait() })
-	l.sender = NewSender(l.mesh, group, disk.OS(), l.path, hclog.NewNullLogger())
+	l.sender = NewSender(l.mesh, time.Hour, group, disk.OS(), l.path, hclog.NewNullLogger())
 }
 
 // send sends a message, and checks whether a notice precedes it. handle gets the message, and the function that ends the wait for it.
@@ -165,4 +166,16 @@ func TestSendReturnsTheResponses(t *testing.T) {
 	if got := l.sender.Send(t.Context(), []byte("m")); len(got) != 1 || string(got[0]) != "heard" {
 		t.Errorf("got %q", got)
 	}
+}
+
+func TestSilentNodeIsNotAwaited(t *testing.T) {
+	l := newLink(t)
+	l.send(false, confirm)
+	l.sender.silentAfter = 0
+	// Neither request is ever answered.
+	l.sender.Send(t.Context(), []byte("message"))
+	if r := <-l.requests; string(r.Body) != "message" || l.sender.doubt(receiver) != (doubt{late: 1}) {
+		t.Errorf("the node got %q, and the sender has %+v", r.Body, l.sender.doubt(receiver))
+	}
+	l.sender.Ask(t.Context(), []byte("question"))
 }
