@@ -55,6 +55,8 @@ type Target struct {
 	Mode Mode
 	// Database is the database number to SELECT. It applies only outside cluster mode.
 	Database int
+	// Bulk trades latency for throughput: concurrent commands share one connection, and wait briefly to share a write.
+	Bulk bool
 
 	// tokenTime, if set, receives the Unix time in seconds of each new IAM token.
 	tokenTime *atomic.Int64
@@ -176,6 +178,9 @@ func (t Target) options() valkey.ClientOption {
 		ForceSingleClient: t.Mode == Single,
 		Dialer:            net.Dialer{Timeout: 5 * time.Second, KeepAlive: time.Second},
 		DialCtxFn:         dialConn,
+	}
+	if t.Bulk {
+		o.PipelineMultiplex, o.MaxFlushDelay = -1, 200*time.Microsecond
 	}
 	if t.IAM != nil {
 		o.AuthCredentialsFn = func(c valkey.AuthCredentialsContext) (valkey.AuthCredentials, error) {

@@ -28,6 +28,7 @@ type side struct {
 }
 
 func connect(ctx context.Context, name string, target gateway.Target) (*side, error) {
+	target.Bulk = true
 	upstream, err := gateway.Connect(target, hclog.NewNullLogger())
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
@@ -72,15 +73,6 @@ type command struct {
 	args []string
 }
 
-func (s *side) build(b valkey.Builder, key string, c command) valkey.Completed {
-	incomplete := b.Arbitrary(strings.Fields(c.name)...).Keys(key).Args(c.args...)
-	if s.tercet {
-		// Tercet serves one connection's reads in turn, each with a quorum check. A blocking command gets a connection of its own.
-		return incomplete.Blocking()
-	}
-	return incomplete.Build()
-}
-
 // replyTimeout bounds the wait for a pipeline's replies.
 const replyTimeout = 30 * time.Second
 
@@ -91,7 +83,7 @@ func (s *side) pipeline(ctx context.Context, key string, commands ...command) (r
 	err = s.use(func(c valkey.Client) error {
 		built := make([]valkey.Completed, len(commands))
 		for i, command := range commands {
-			built[i] = s.build(c.B(), key, command)
+			built[i] = c.B().Arbitrary(strings.Fields(command.name)...).Keys(key).Args(command.args...).Build()
 		}
 		for _, result := range c.DoMulti(ctx, built...) {
 			reply, err := result.ToMessage()
