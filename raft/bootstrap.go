@@ -65,6 +65,8 @@ type introduction struct {
 	Members      map[proto.NodeID]string `json:"members,omitempty"`
 	Leader       string                  `json:"leader,omitempty"`
 	LeaderID     proto.NodeID            `json:"leaderId,omitempty"`
+	// Founding is set if the responding node's log has only its first entry, so that Members are the founders.
+	Founding bool `json:"founding,omitempty"`
 	// Admitted is set in a response if the requesting node is a member of the cluster.
 	Admitted bool `json:"admitted,omitempty"`
 	// Applied says whether the answering node's applied configuration lists the asking node.
@@ -142,7 +144,7 @@ func (n *Node) introduce(_ context.Context, from peer.Remote, body []byte) ([]by
 		}
 		return json.Marshal(a)
 	}
-	a.Bootstrapped, a.Applied = true, n.appliedMembership(q.ID)
+	a.Bootstrapped, a.Founding, a.Applied = true, n.replica.Log.Last() == 1, n.appliedMembership(q.ID)
 	if id := n.clusterID.Load(); id != nil {
 		a.Cluster = *id
 	}
@@ -268,6 +270,10 @@ func (n *Node) enterCluster(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		// A founder must not wait for admission after a restart: the cluster may need its vote first.
+		if err := n.setJoins(false); err != nil {
+			return err
+		}
 		n.founder = true
 		return n.replica.Bootstrap(config)
 	default:
@@ -337,7 +343,7 @@ func (n *Node) agreeOnPeers(ctx context.Context) (hraft.Configuration, error) {
 			}
 			n.directory.Put(directory.Status{ID: a.ID, Zone: a.Zone, Peer: a.Addr}, n.now())
 			switch {
-			case a.Bootstrapped && a.Admitted && a.Cluster == "" && !n.dir.Identity.Joins:
+			case a.Bootstrapped && a.Admitted && a.Cluster == "" && (a.Founding || !n.dir.Identity.Joins):
 				return n.adoptConfiguration(a)
 			case a.Bootstrapped && a.Known != "" && !n.superseded(ctx, a):
 				return hraft.Configuration{}, n.wiped(a)
@@ -426,13 +432,19 @@ func (n *Node) superseded(ctx context.Context, old introduction) bool {
 	})
 }
 
+func (n *Node) setJoins(joins bool) error {
+	ident := n.dir.Identity
+	if ident.Joins == joins {
+		return nil
+	}
+	ident.Joins = joins
+	return n.dir.SetIdentity(ident)
+}
+
 // join polls the members at these addresses until this node is admitted.
 func (n *Node) join(ctx context.Context, members []string) error {
-	if ident := n.dir.Identity; !ident.Joins {
-		ident.Joins = true
-		if err := n.dir.SetIdentity(ident); err != nil {
-			return err
-		}
+	if err := n.setJoins(true); err != nil {
+		return err
 	}
 	level := n.levelMax()
 	t := time.NewTicker(joinEvery)

@@ -110,6 +110,29 @@ func TestFoundingAfterAskingToJoin(t *testing.T) {
 	c.inSync(3)
 }
 
+// Two founders have asked for admission before, and the third has bootstrapped first. It has no quorum to admit them.
+func TestFoundersThatHaveAskedToJoinFollowTheFirst(t *testing.T) {
+	c := newCluster(t, nil)
+	var members hraft.Configuration
+	for _, name := range founders {
+		d, err := datadir.Open(disk.OS(), c.dirs[name], name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		id := d.Identity
+		id.Joins = name != "n1"
+		if err := errors.Join(d.SetIdentity(id), d.Close()); err != nil {
+			t.Fatal(err)
+		}
+		members.Servers = append(members.Servers, hraft.Server{ID: hraft.ServerID(id.ID()), Address: hraft.ServerAddress(c.addrs[name])})
+	}
+	c.breakOff("n1", &hraft.Log{Index: 1, Term: 1, Type: hraft.LogConfiguration, Data: hraft.EncodeConfiguration(members)})
+	c.start("n1")
+	c.start("n2", "n3")
+	c.inSync(3)
+	c.agree()
+}
+
 // A node that advertises a running member's address is told to change its own.
 func TestJoiningAtAnAddressThatIsTaken(t *testing.T) {
 	c := newCluster(t, func(cfg *Config) { cfg.Peers = nil })

@@ -62,7 +62,7 @@ type Identity struct {
 	// Cluster is the ID of the cluster whose state the node holds, empty until it holds any.
 	Cluster string `json:"cluster,omitempty"`
 	// Joins is set once the node has asked a cluster for admission. It may then be a member that has not received anything yet, so it
-	// must never bootstrap a cluster, alone or after its peers.
+	// bootstraps a cluster only as one of its founders, and never alone. That clears it.
 	Joins bool `json:"joins,omitempty"`
 	// Alone is set if the node bootstrapped its cluster by itself, in an empty directory.
 	Alone bool `json:"alone,omitempty"`
