@@ -169,7 +169,11 @@ describe(process.env.RELAY, () => {
   test("large rows are read a few at a time", async (t) => {
     const [topic, left] = [newTopic(), []];
     await commit(topic, [20, 5, 5, 5].map((mebibytes) => "x".repeat(mebibytes << 20)));
-    await flush({ TERCET_URL: (await proxy(t, async (_, forward) => (left.push((await rows()).length), forward()))).url });
+    const { url } = await proxy(t, async (request, forward) => {
+      if (request.path.includes(topic.name)) left.push((await rows()).length); // a slow request also causes probes
+      return forward();
+    });
+    await flush({ TERCET_URL: url });
     assert.deepEqual([left[0], left[1], left[3], await rows()], [4, 3, 1, []]);
   });
 });
