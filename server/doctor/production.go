@@ -115,7 +115,7 @@ func operatorItems(f *Facts) (items []Finding) {
 	add("storage", "give each zone its own failure domain and a persistent SSD that nothing rolls back", "operating.md#diverged-replicas")
 	add("sizing", "size memory and disks for your retention and your largest command", "sizing.md")
 	add("supervisor", "restart a node that fails /livez or exits, except with code 4, and run NTP", "operating.md#check-health")
-	add("clients", "let clients reach every node: by a balancer that checks /readyz, a list of URLs or Sentinel", "deploying.md#reverse-proxy")
+	add("clients", "let clients reach every node: by a balancer that checks /readyz, a list of URLs or tercet connect", "deploying.md#reverse-proxy")
 	add("drain-grace", "set --drain-grace above the balancer's detection time and below the stop timeout", "deploying.md#reverse-proxy")
 	add("repeats", "send idempotency keys with retried publishes, and let handlers tolerate a repeat", "message-life.md")
 	add("retention", "choose a retention that outlasts an outage of your consumers", "losses.md")

@@ -207,7 +207,7 @@ func (s *site) rehearse(b *bucket) {
 	recipe := strings.Replace(s.commands("backup.md", "Rehearse a restore"), " &\n", " >&2 &\necho $! >rehearsal.pid\n", 1)
 	out := s.run(recipe, "ok    quorum", "has 1 dead letter", "cluster: http://127.0.0.1:7390")
 	const login = "export TERCET_TOKEN=$(cat rehearsal/rehearsal.token)\n"
-	s.run(login + regexp.MustCompile("tercet parked redrive[^`]*").FindString(out))
+	s.run(login + regexp.MustCompile("tercet parked redrive orders[^`]*").FindString(out))
 	s.run(login+parked+" --server 127.0.0.1:7390", `"parked":0`)
 	s.run(parked, `"parked":1`)
 	s.fails("tercet topic list --token-file rehearsal/rehearsal.token", "no valid token")
