@@ -1316,7 +1316,7 @@ func (q *queueMachine) inspect(rt *rapid.T, topic, group, dep string) {
 		switch l := g.given[off]; {
 		case l != nil && l.parked:
 			parked++
-		case l != nil && l.base > 0 && l.count == l.base: // not delivered since its redrive
+		case l != nil && l.count == l.base: // not delivered since its redrive
 			ready++
 		case l != nil:
 			unsettled++

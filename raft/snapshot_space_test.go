@@ -112,7 +112,6 @@ func TestCatchUpAfterTheDataHasTurnedOver(t *testing.T) {
 		t.Run(fmt.Sprint("damaged=", damaged), func(t *testing.T) {
 			var volume vfs.FS
 			c := newRepairing(t, func(cfg *Config) { cfg.test.fs, cfg.DiskReserve = volume, 256<<20 })
-			volume = smallVolume{vfs.Default, directory.StoreRoom(c.node("n3").cfg.DiskReserve) + 2<<20} // from n3's next start
 			fill := func(topic string) {
 				for range 100 {
 					must(t, c.node(c.leader()), Proposal{Command: publishCommand(topic, strings.Repeat("x", 13<<10))})
@@ -124,6 +123,11 @@ func TestCatchUpAfterTheDataHasTurnedOver(t *testing.T) {
 			must(t, c.node(c.leader()), Proposal{Command: (&proto.TopicDelete{Topic: "old"}).AppendTo(nil)})
 			fill("new")
 			(&scrubbed{cluster: c.cluster}).discardLogs()
+			leader := c.leader()
+			c.stop(leader) // its request that waits for n3 has new entries, which would make the snapshot fit
+			c.start(leader)
+			c.checkpoint()
+			volume = smallVolume{vfs.Default, directory.StoreRoom(c.node(leader).cfg.DiskReserve) + 2<<20} // from n3's next start
 			if !damaged {
 				snapshot := c.node(c.leader()).replica.Engine.Durable().Index
 				c.start("n3")
