@@ -25,6 +25,8 @@ type upstream struct {
 	breaks uint64
 	// heard is when the node last sent something, and rechecked when an error reply last caused a probe.
 	opened, heard, rechecked time.Time
+	// serving is the result of that probe.
+	serving bool
 	// The session's lock guards these. leaving is set once the link only awaits its replies, and shut once the node
 	// has been told that no more commands follow.
 	leaving, shut bool

@@ -5,6 +5,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -137,6 +138,19 @@ func TestUnknownOutcomes(t *testing.T) {
 	p.gate.fail()
 	c.expect(unknown, "+OK", "+QUEUED", "+QUEUED", unknown, ":2", "$4|last")
 	c.want("GET n", "$1|2")
+}
+
+// TestDoubtOfAServingNode: no other node does better, so the connector asks the same one, and only once.
+func TestDoubtOfAServingNode(t *testing.T) {
+	t.Parallel()
+	var doubts atomic.Int32
+	w := newWorld(t, config{doubts: &doubts})
+	c, _ := w.dial()
+	doubts.Store(1)
+	c.want("INCR n", ":1")
+	doubts.Store(2)
+	c.want("INCR n", unknown)
+	c.want("INCR n", ":3")
 }
 
 // TestBeforeFinalize: connections move, and no write is sent twice.

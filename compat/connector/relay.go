@@ -124,7 +124,7 @@ func (s *session) takeReply(l *upstream, r *request, reply []byte) error {
 		return nil
 	}
 	unavailable := isError(reply) && (link.Refused(reply) || link.Unknown(reply))
-	if unavailable && s.retryElsewhere(l, r, reply) {
+	if unavailable && s.retry(l, r, reply) {
 		return errMove
 	}
 	last := r.last
@@ -159,19 +159,24 @@ func (s *session) takeReply(l *upstream, r *request, reply []byte) error {
 	return nil
 }
 
-// retryElsewhere reports whether an error reply is the fault of a node that has just failed, and another can run the
-// command.
-func (s *session) retryElsewhere(l *upstream, r *request, reply []byte) bool {
+// retry reports whether a new link can do better than an error reply. That is so if the node has just failed and another
+// can run the command, or if the node has lost track of a write and serves again.
+func (s *session) retry(l *upstream, r *request, reply []byte) bool {
 	if r.reply != nil || r.kind == unlogged {
 		return false
 	}
 	if time.Since(l.rechecked) > recheckEvery {
-		s.c.cluster.recheck(s.ctx, l.node, l.breaks)
+		l.serving = s.c.cluster.recheck(s.ctx, l.node, l.breaks)
 		l.rechecked = time.Now()
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
+	case l.serving && r.fenced && !r.doubted && link.Unknown(reply):
+		for _, sent := range s.queue[:s.sent] {
+			sent.doubted = true
+		}
+		return true
 	case l.choice.current.Err() == nil || !s.state.movable(l.exact):
 		return false
 	case r.fenced:

@@ -65,6 +65,8 @@ type request struct {
 	since  uint64
 	fenced bool
 	pop    *held.Pop
+	// doubted is set once an unknown outcome has caused a move to the same node. A second would not end the doubt.
+	doubted bool
 	// note is the node's latest; see link.AppendNote.
 	note []byte
 

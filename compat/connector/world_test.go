@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 	"tercet.dev/tercet/compat"
 	"tercet.dev/tercet/compat/connector"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/faultproxy"
 	"tercet.dev/tercet/internal/testing/resptest"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -49,8 +51,24 @@ func (n unfinalized) Status() raft.Status {
 	return status
 }
 
+// doubting is a node that reports an unknown outcome for so many writes that it has applied, as after a timeout.
+type doubting struct {
+	*raft.Node
+	writes *atomic.Int32
+}
+
+func (n doubting) Submit(p raft.Proposal, done func(raft.Reply, error)) {
+	n.Node.Submit(p, func(r raft.Reply, err error) {
+		if n.writes.Add(-1) >= 0 {
+			r, err = raft.Reply{}, errs.Of(errs.OutcomeUnknown)
+		}
+		done(r, err)
+	})
+}
+
 type config struct {
 	unfinalized bool
+	doubts      *atomic.Int32
 	node        compat.Options
 	connector   connector.Options
 }
@@ -61,6 +79,8 @@ func newWorld(t testing.TB, c config) *world {
 		o := c.node
 		if o.Backend, o.Limits.RequestTimeout = n, time.Minute; c.unfinalized {
 			o.Backend = unfinalized{n}
+		} else if c.doubts != nil {
+			o.Backend = doubting{n, c.doubts}
 		}
 		s, err := compat.New(o)
 		if err != nil {
