@@ -154,7 +154,7 @@ func (p *production) byRole() []*host {
 // sentinel, which is the worst case if it goes silent.
 func (p *production) prepare() (env []string) {
 	const firstScript = "\n(?s:.*?)```sh\n((?s:.*?))```"
-	script := inManual(p.t, "../examples/sentinel/README.md", "# Sentinel recipes"+firstScript)[0][1]
+	script := inManual(p.t, "../examples/sentinel/README.md", "# Sentinel recipes for Valkey clients"+firstScript)[0][1]
 	for i, h := range p.byRole() {
 		script = strings.ReplaceAll(script, fmt.Sprintf("q%d.example.com", i+1), h.address)
 	}

@@ -74,7 +74,7 @@ describe("a healthy cluster", { skip: Boolean(cluster.slow) }, () => {
     await region("Job queues").getByText("Celery does not record which of a queue's tasks are running").waitFor();
   });
 
-  test("a topic's name is cut only where its table has no room", async (t) => {
+  test("a topic's name is whole, also on a phone", async (t) => {
     const name = "order-confirmation-emails-eu";
     t.after(keepSending(name));
     const link = region("Busiest topics").getByRole("link", { name });
@@ -82,7 +82,7 @@ describe("a healthy cluster", { skip: Boolean(cluster.slow) }, () => {
     assert.equal(await isCut(), false);
     await screenshot("overview");
     await page.setViewportSize({ width: 360, height: 720 });
-    assert.equal(await isCut(), true);
+    assert.equal(await isCut(), false);
     assert.ok(await region("Busiest topics").locator(".scroll").evaluate((e) => e.scrollWidth <= e.clientWidth));
     await screenshot("phone");
   });
