@@ -42,6 +42,8 @@ type line struct {
 	Fresh bool `json:"fresh,omitempty"`
 	// SlowFollower slows one follower's volume during each turn's warm-up.
 	SlowFollower bool `json:"slowFollower,omitempty"`
+	// RoundTrip records the delay between the nodes of a line on volumes.
+	RoundTrip time.Duration `json:"roundTrip,omitempty"`
 	// program, if set, runs an external client instead of W, and returns its rate.
 	program func(ctx context.Context, c cluster, w bench.Workload) (float64, error)
 }

@@ -156,10 +156,10 @@ func allSystems(bin string) []system {
 			floor{as: sysFloor + suffix, rtt: rtt},
 		}
 	}
-	plain := at("", 0)
-	return append(slices.Concat(plain, at(zoned, zoneRTT)),
-		volumeSystem{plain[0], "n"}, volumeSystem{plain[1], "redis"}, volumeSystem{plain[2], "nats"}, volumeSystem{plain[3], "rabbit"},
-		volumeSystem{postgres{}, sysPostgres},
+	cloud := at("", zoneRTT)
+	return append(slices.Concat(at("", 0), at(zoned, zoneRTT)),
+		volumeSystem{cloud[0], "n"}, volumeSystem{cloud[1], "redis"}, volumeSystem{cloud[2], "nats"}, volumeSystem{cloud[3], "rabbit"},
+		volumeSystem{postgres{rtt: zoneRTT}, sysPostgres},
 		tercet{as: sysTercet + secured, binary: own, secure: true, says: all},
 		redis{as: sysValkey + secured, secure: true},
 		kvrocks{},

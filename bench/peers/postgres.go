@@ -16,7 +16,10 @@ import (
 )
 
 // postgres runs PostgreSQL as one primary whose commits wait for two standbys.
-type postgres struct{}
+type postgres struct {
+	// rtt is added to each round trip between the primary and a standby.
+	rtt time.Duration
+}
 
 // postgresPool is the number of connections of BullMQ's queue, and of its worker. bench/README.md explains it and postgresSettings.
 const postgresPool = 25
@@ -83,9 +86,13 @@ func (p postgres) start(ctx context.Context, h *host, dir string) (_ cluster, er
 			c.stop()
 		}
 	}()
+	primary, err := h.link(loopback(c.port), p.rtt, nil)
+	if err != nil {
+		return nil, err
+	}
 	for i, port := range ports {
 		name := fmt.Sprint(sysPostgres, i+1)
-		create := []string{"pg_basebackup", "--dbname", c.url(), "--write-recovery-conf", "--checkpoint", "fast"}
+		create := []string{"pg_basebackup", "--dbname", postgresURL(primary), "--write-recovery-conf", "--checkpoint", "fast"}
 		if i == 0 {
 			create = []string{"initdb", "--username", "bench", "--auth", "trust", "--no-locale", "--encoding", "UTF8"}
 		}
@@ -157,7 +164,9 @@ func (c *postgresCluster) query(ctx context.Context, sql string) (string, error)
 	return c.output(ctx, "psql", "--no-psqlrc", "--tuples-only", "--no-align", "--dbname", c.url(), "--command", sql)
 }
 
-func (c *postgresCluster) url() string { return "postgres://bench@" + loopback(c.port) + "/postgres" }
+func postgresURL(addr string) string { return "postgres://bench@" + addr + "/postgres" }
+
+func (c *postgresCluster) url() string { return postgresURL(loopback(c.port)) }
 
 // stop asks for an immediate shutdown, because a kill would leave the server's other processes and its shared memory behind.
 func (c *postgresCluster) stop() {

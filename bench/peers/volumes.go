@@ -7,6 +7,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -149,7 +150,7 @@ func (t *lineTable) volumes() {
 	t.addWorker("volume-send", golang, besideGo+sendTitle+batchesCalls, who(wayHTTP, sysPostgres), 50, 1, sends)
 	t.addWorker("volume-worker", golang, besideGo+workerTitle, who(wayHTTP, sysPostgres), 0, 1, jobs)
 	for i := range t.lines[first:] {
-		t.lines[first+i].Fresh = true
+		t.lines[first+i].Fresh, t.lines[first+i].RoundTrip = true, zoneRTT
 	}
 }
 
@@ -177,12 +178,15 @@ func (p *page) volumes() {
 	if len(cells) == 0 {
 		return
 	}
-	gp3 := cloudvolume.GP3
+	gp3, network := cloudvolume.GP3, "There is no delay between the nodes."
+	if i := slices.IndexFunc(p.Lines, func(l lineResult) bool { return l.RoundTrip > 0 }); i >= 0 {
+		network = fmt.Sprintf("A proxy adds %s to each round trip between nodes, and clients are in the leader's zone.", p.Lines[i].RoundTrip)
+	}
 	p.paragraph("## On cloud volumes\n\nEach node has an **emulated** volume with ext4, and the baseline limits of AWS's gp3: %s IOPS and %d MiB/s. "+
-		"That a request takes %s is an assumption.\nEach row has new clusters, so the logs do not reuse their files yet, unless the row itself fills them. "+
+		"That a request takes %s is an assumption. %s\nEach row has new clusters, so the logs do not reuse their files yet, unless the row itself fills them. "+
 		"Clients are at the leader, and Postgres has a plain table with `SKIP LOCKED` or a job framework.\n"+
 		"The row with a slow volume starts %.0f s after that has turned slow. Tercet then waits for two disks, as NATS and RabbitMQ always do. "+
 		"Valkey delivers a message before it replicates it.",
-		countText(int64(gp3.IOPS)), gp3.Bandwidth>>20, millisText(millis(gp3.Latency.Microseconds())), slowFor.Seconds())
+		countText(int64(gp3.IOPS)), gp3.Bandwidth>>20, millisText(millis(gp3.Latency.Microseconds())), network, slowFor.Seconds())
 	p.table("--:", []string{"workload", "Tercet", "Postgres", "Valkey", "NATS", "RabbitMQ", "ratio to the best"}, cells)
 }
