@@ -16,7 +16,7 @@ jobs:
     timeout-minutes: 150
     # The script installs Debian packages, and the tests mount file systems on loop devices. Their Docker needs cgroups, and a /tmp that is no overlay.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --privileged --init --volume /dev:/dev --volume /tmp --cgroupns host
     env:
       # The checkout belongs to another user than the container's.
@@ -29,12 +29,19 @@ jobs:
           fetch-depth: 0 # the releases are built from history
       - uses: actions/setup-go@v7
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
           cache: false
       - uses: actions/setup-node@v7
         with:
-          node-version: 20
+          node-version: 26
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
@@ -47,18 +54,6 @@ jobs:
           key: ${{ hashFiles('**/go.sum', '.ci/*') }}
       - run: .ci/run ${{ github.event_name == 'schedule' && 'full' || '' }}
 
-  # The release that the Makefile selects when the installed one is too new.
-  newest-go:
-    runs-on: ubuntu-latest
-    timeout-minutes: 60
-    steps:
-      - uses: actions/checkout@v7
-      - uses: actions/setup-go@v7
-        with:
-          go-version: "1.27"
-          check-latest: true
-      - run: make test
-
   macos:
     runs-on: macos-latest
     timeout-minutes: 60
@@ -66,7 +61,7 @@ jobs:
       - uses: actions/checkout@v7
       - uses: actions/setup-go@v7
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
       - run: make --keep-going test test-rest bench
 
@@ -77,6 +72,6 @@ jobs:
       - uses: actions/checkout@v7
       - uses: actions/setup-go@v7
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
       - run: make vulncheck

@@ -1,7 +1,7 @@
 # Build from the repository root. With --pull, the image of Go has its latest security fixes.
 #   docker build --pull -f deploy/docker/Dockerfile -t tercet .
 #   docker build --pull -f deploy/docker/Dockerfile --target valkey -t tercet:valkey .
-FROM --platform=$BUILDPLATFORM golang:1.26 AS build
+FROM --platform=$BUILDPLATFORM golang:1.27 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download

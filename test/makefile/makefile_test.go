@@ -49,23 +49,22 @@ func (m machine) make(t *testing.T, arguments string) (string, error) {
 }
 
 func TestToolchain(t *testing.T) {
-	const go126, go127 = `go1\.26\.[1-9]\d+`, `go1\.27\.[1-9]\d*`
+	const patched = `go1\.27\.[1-9]\d*`
 	for _, c := range []struct {
 		machine
 		argument, says, want string
 	}{
-		{machine{installed: "go1.26.99"}, "", "", "auto"},
+		{machine{installed: "go1.26.99"}, "", "too old", patched},
 		{machine{installed: "go1.27.99 X:nodwarf5"}, "", "", "auto"},
-		{machine{installed: "go1.24.4"}, "", "too old", go126},
-		{machine{installed: "go1.26.8"}, "", "lacks security fixes", go126},
-		{machine{installed: "go1.26rc1"}, "", "lacks security fixes", go126},
-		{machine{installed: "go1.27.1"}, "", "lacks security fixes", go127},
-		{machine{installed: "go1.26.8", offline: true}, "", "cannot be downloaded", "local"},
-		{machine{installed: "go1.26.8", setting: "local"}, "", "because of GOTOOLCHAIN=local", "local"},
-		{machine{installed: "go1.26.8", setting: "go1.27.99"}, "", "", "go1.27.99"},
-		{machine{installed: "go1.28rc1"}, "", "too new", go127},
-		{machine{installed: "devel go1.29-0123abcd Mon Jan 4"}, "", "too new", go127},
-		{machine{installed: "go1.100.0", setting: "local"}, "", "too new", go127},
+		{machine{installed: "go1.24.4"}, "", "too old", patched},
+		{machine{installed: "go1.27rc1"}, "", "lacks security fixes", patched},
+		{machine{installed: "go1.27.1"}, "", "lacks security fixes", patched},
+		{machine{installed: "go1.27.1", offline: true}, "", "cannot be downloaded", "local"},
+		{machine{installed: "go1.27.1", setting: "local"}, "", "because of GOTOOLCHAIN=local", "local"},
+		{machine{installed: "go1.27.1", setting: "go1.27.99"}, "", "", "go1.27.99"},
+		{machine{installed: "go1.28rc1"}, "", "too new", patched},
+		{machine{installed: "devel go1.29-0123abcd Mon Jan 4"}, "", "too new", patched},
+		{machine{installed: "go1.100.0", setting: "local"}, "", "too new", patched},
 		{machine{installed: "go1.28.0"}, "GOTOOLCHAIN=local", "", "local"},
 	} {
 		want := fmt.Sprintf("^recipes get %s\n$", c.want)
@@ -84,12 +83,12 @@ func TestDistNeedsAPatchedToolchain(t *testing.T) {
 		argument string
 		refused  bool
 	}{
-		{machine{installed: "go1.26.8"}, "", false},
-		{machine{installed: "go1.26.99", setting: "local"}, "", false},
-		{machine{installed: "go1.26.8", setting: "local"}, "", true},
+		{machine{installed: "go1.27.1"}, "", false},
+		{machine{installed: "go1.27.99", setting: "local"}, "", false},
+		{machine{installed: "go1.27.1", setting: "local"}, "", true},
 		{machine{installed: "go1.27.1", offline: true}, "", true},
-		{machine{installed: "go1.26.8"}, "GOTOOLCHAIN=go1.26.0", true},
-		{machine{installed: "go1.26.8", setting: "local"}, "UNPATCHED_GO=1", false},
+		{machine{installed: "go1.27.1"}, "GOTOOLCHAIN=go1.27.0", true},
+		{machine{installed: "go1.27.1", setting: "local"}, "UNPATCHED_GO=1", false},
 	} {
 		// Without a platform, the script that builds prints its usage and changes nothing.
 		out, _ := c.make(t, "dist PLATFORMS= "+c.argument)
