@@ -108,7 +108,7 @@ linters:
             - {pkg: github.com/hashicorp/raft, desc: only the raft package may}
         input:
           files: ["${config-path}/internal/input/**", "!$test"]
-          allow: [$gostd, go.yaml.in/yaml/v3, golang.org/x/text]
+          allow: [$gostd, go.yaml.in/yaml/v4, golang.org/x/text]
         # A node is assembled without the command line, so that programs can embed it.
         daemon:
           files: ["**/server/daemon/**", "**/server/node/**"]

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"net/http"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"

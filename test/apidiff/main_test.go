@@ -9,7 +9,7 @@ import (
 
 func module(t *testing.T, files map[string]string) api {
 	dir := t.TempDir()
-	files["go.mod"] = "module tercet.dev/tercet\ngo 1.26\n"
+	files["go.mod"] = "module tercet.dev/tercet\ngo 1.27\n"
 	for name, content := range files {
 		os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o700)
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600); err != nil {

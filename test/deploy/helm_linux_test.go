@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/test/harness"

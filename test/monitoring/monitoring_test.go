@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"tercet.dev/tercet/internal/testing/resptest"
 	"tercet.dev/tercet/internal/testing/testenv"

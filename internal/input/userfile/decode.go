@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 )
 
 // DecodeYAML stores a node of the file name in out, a pointer to a struct whose fields have yaml tags. It reports every unknown or

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 )
 
 // ParseDuration is time.ParseDuration with an optional leading number of whole days, as in 30d or 1d12h.

@@ -2,6 +2,7 @@ package userfile
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -9,7 +10,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 )
 
 // ParseYAML returns the root of the one YAML document in text, or nil if there is none. Empty documents do not count.
@@ -48,11 +49,8 @@ func parseDocuments(text []byte) (documents []*yaml.Node, err error) {
 	}
 }
 
-var (
-	libraryPrefix = regexp.MustCompile(`^yaml: (?:line (\d+): )?`)
-	// quotedOrComment matches the parts of a line in which any character is allowed.
-	quotedOrComment = regexp.MustCompile(`"[^"]*"|'[^']*'|(^|[ \t])#.*`)
-)
+// quotedOrComment matches the parts of a line in which any character is allowed.
+var quotedOrComment = regexp.MustCompile(`"[^"]*"|'[^']*'|(^|[ \t])#.*`)
 
 // explainSyntaxError adds the file's name and a hint to the library's error. Its line can be that of the enclosing block.
 func explainSyntaxError(name string, text []byte, err error) error {
@@ -64,9 +62,12 @@ func explainSyntaxError(name string, text []byte, err error) error {
 			}
 		}
 	}
-	cause := libraryPrefix.ReplaceAllString(err.Error(), "")
-	if m := libraryPrefix.FindStringSubmatch(err.Error()); m != nil && m[1] != "" {
-		name += ":" + m[1]
+	cause := err.Error()
+	if load, ok := errors.AsType[*yaml.LoadError](err); ok {
+		cause = load.Message
+		if line := cmp.Or(load.ContextMark.Line, load.Mark.Line); line > 0 {
+			name = fmt.Sprintf("%s:%d", name, line)
+		}
 	}
 	for _, h := range [][2]string{
 		{"mapping values are not allowed", `check the indentation and the "key: value" form of this line and the one before, and quote a value that contains ": "`},
@@ -76,7 +77,7 @@ func explainSyntaxError(name string, text []byte, err error) error {
 		{"expected ','", "check the commas and brackets, and quote a value that contains one of []{},"},
 		{"unexpected end of stream", "close the quote"},
 		{"escape", "put a value with backslashes in single quotes"},
-		{"hexdecimal", "put a value with backslashes in single quotes"},
+		{"hexadecimal", "put a value with backslashes in single quotes"},
 		{"alphabetic or numeric", "quote a value that starts with * or &"},
 		{"unknown anchor", "quote a value that starts with *"},
 		{"cannot start any token", "indent with spaces, not tabs; delete a Markdown code fence; quote a value that starts with @, % or `"},

@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/project/vercel"

@@ -6,7 +6,7 @@ import (
 	"os"
 	"strings"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/input/userfile"

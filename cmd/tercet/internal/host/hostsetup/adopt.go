@@ -5,7 +5,7 @@ import (
 	"regexp"
 	"strings"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"tercet.dev/tercet/cmd/tercet/internal/host/bundle"
 	"tercet.dev/tercet/cmd/tercet/internal/host/systemd"
