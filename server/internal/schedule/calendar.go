@@ -90,9 +90,11 @@ func parseCron(expression string) (*cron.SpecSchedule, error) {
 		return nil, fmt.Errorf("want 5 fields (minute, hour, day of month, month, day of week; no seconds or year), but %q has %d", expression, len(fields))
 	}
 	// The library's errors do not name the field, so parse each one alone.
+	unwrapped := make([]string, len(fields))
 	for i, field := range fields {
+		unwrapped[i] = unwrap(i, field)
 		alone := []string{"*", "*", "*", "*", "*"}
-		alone[i] = field
+		alone[i] = unwrapped[i]
 		if _, err := parser.Parse(strings.Join(alone, " ")); err != nil || slices.Contains(strings.Split(field, ","), "") {
 			hint := ""
 			if strings.Contains(field, "/") {
@@ -101,7 +103,7 @@ func parseCron(expression string) (*cron.SpecSchedule, error) {
 			return nil, fmt.Errorf("the %s field %q is not valid: its values are %s%s", cronFields[i].name, field, cronFields[i].values, hint)
 		}
 	}
-	parsed, err := parser.Parse(strings.Join(fields, " "))
+	parsed, err := parser.Parse(strings.Join(unwrapped, " "))
 	if err != nil {
 		return nil, err
 	}

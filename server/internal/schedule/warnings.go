@@ -35,16 +35,14 @@ func warningsOf(spec *wire.ScheduleSpec) (warnings []string) {
 	return warnings
 }
 
-var weekdays = []string{"SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"}
-
-// rangeWarnings finds the ranges that the library accepts and reads in a surprising way.
+// rangeWarnings finds the ranges that are accepted, and read in a surprising way.
 func rangeWarnings(fields []string) (warnings []string) {
 	for i, f := range cronFields {
 		value := func(text string) int {
-			if n, err := strconv.Atoi(text); err == nil {
+			if n, ok := valueIn(i, text); ok {
 				return n
 			}
-			return max(slices.Index(weekdays, strings.ToUpper(text)), f.first) // a name is in range
+			return f.first
 		}
 		for item := range strings.SplitSeq(fields[i], ",") {
 			span, step, _ := strings.Cut(item, "/")
