@@ -14,8 +14,8 @@ func JSONSyntax(text []byte) (line int, err error) {
 	if !ok {
 		return 0, nil
 	}
-	at := max(int(syntax.Offset)-1, 0)
-	r, _ := utf8.DecodeRune(text[at:])
+	r, size := utf8.DecodeLastRune(text[:syntax.Offset])
+	at := int(syntax.Offset) - size
 	before := bytes.TrimSpace(text[:at])
 	switch {
 	case errors.Is(json.NewDecoder(bytes.NewReader(text)).Decode(new(json.RawMessage)), io.ErrUnexpectedEOF):

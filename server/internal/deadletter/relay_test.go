@@ -3,7 +3,6 @@ package deadletter
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -196,7 +195,7 @@ func TestNoticeContent(t *testing.T) {
 		want := wire.DeadLetterNotice{Topic: "orders", Group: "g", MessageID: id, Key: "k", Reason: "rejected", Error: `no "<stock>"`,
 			Deliveries: 1, ParkedAt: got.ParkedAt, ContentType: c.contentType, Bytes: int64(len(c.body)),
 			Payload: []byte(c.payload), PayloadBase64: []byte(c.binary)}
-		if fmt.Sprint(got) != fmt.Sprint(want) || time.Since(got.ParkedAt).Abs() > time.Hour {
+		if string(encode(got)) != string(encode(want)) || time.Since(got.ParkedAt).Abs() > time.Hour {
 			t.Errorf("got  %.400s\nwant %.400s", encode(got), encode(want))
 		}
 	}
