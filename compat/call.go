@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"strconv"
 	"strings"
 
 	"tercet.dev/tercet/compat/internal/access/acl"
@@ -173,6 +174,10 @@ func writeValueFrom(w *resp.Buffer, r *codec.Reader, depth int) {
 
 // writeValue is writeReply for a value that is not encoded.
 func writeValue(w *resp.Buffer, v *kv.Value) {
+	if v.Type == kv.TypeChunks {
+		writeChunks(w, v)
+		return
+	}
 	writeHead(w, v, len(v.Items))
 	for i := range v.Items {
 		if v.Type == kv.TypePairs && w.V3 && i%2 == 0 {
@@ -184,6 +189,16 @@ func writeValue(w *resp.Buffer, v *kv.Value) {
 			writeValue(w, item)
 		}
 	}
+}
+
+func writeChunks(w *resp.Buffer, v *kv.Value) {
+	const framingBytes = 16
+	w.B = render.Grow(w.B, int(v.Int)+framingBytes)
+	w.B = append(strconv.AppendInt(append(w.B, '$'), v.Int, 10), "\r\n"...)
+	for i := range v.Items {
+		w.B = append(w.B, v.Items[i].Bytes...)
+	}
+	w.B = append(w.B, "\r\n"...)
 }
 
 // writeHead writes a value without its items.

@@ -13,17 +13,19 @@ type operand struct {
 
 // each visits the members with their unweighted scores.
 func (o *operand) each(visit func(m scored) bool) {
-	o.walk(0, o.count, false, func(e entry) bool {
-		if o.o.kind == KindZSet {
-			return visit(parseScored(e.key))
-		}
-		return visit(scored{e.key[cursorBytes*btoi(o.paged):], 1})
-	})
+	o.walk(0, o.count, false, func(e entry) bool { return visit(o.parse(e)) })
 }
 
-// lookup returns a function that finds a member's score, and will be called about n times. It reads the whole operand if that is
+func (o *operand) parse(e entry) scored {
+	if o.o.kind == KindZSet {
+		return parseScored(e.key)
+	}
+	return scored{e.key[cursorBytes*btoi(o.paged):], 1}
+}
+
+// scores returns a function that finds a member's score, and will be called about n times. It reads the whole operand if that is
 // cheaper than so many searches.
-func (o *operand) lookup(n int) func(member []byte) (float64, bool) {
+func (o *operand) scores(n int) func(member []byte) (float64, bool) {
 	if n*searchWork > o.count*holdWork {
 		o.k.spend(o.count * holdWork)
 		scores := make(map[string]float64, o.count)
@@ -110,7 +112,7 @@ func (op operation) apply(operands []operand, combine aggregate, limit int64) []
 	first, others := &operands[0], operands[1:]
 	lookups := make([]func([]byte) (float64, bool), len(others))
 	for i := range others {
-		lookups[i] = others[i].lookup(atMost(limit, first.count))
+		lookups[i] = others[i].scores(atMost(limit, first.count))
 	}
 	result := make([]scored, 0, k.capacity(atMost(limit, first.count)))
 	first.each(func(m scored) bool {

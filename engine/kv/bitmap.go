@@ -1,6 +1,8 @@
 package kv
 
 import (
+	"bytes"
+	"crypto/subtle"
 	"encoding/binary"
 	"math/bits"
 	"slices"
@@ -223,9 +225,7 @@ func cmdBitOp(k *Keyspace, args [][]byte) Value {
 		}
 		if op == "not" {
 			c = append(c, make([]byte, min(chunkBytes, size-i*chunkBytes)-len(c))...)
-			for j := range c {
-				c[j] = ^c[j]
-			}
+			subtle.XORBytes(c, c, allOnes)
 		}
 		if k.spend(writeWork + len(c)); len(c) > 0 {
 			chunks[i] = c
@@ -244,20 +244,23 @@ func cmdBitOp(k *Keyspace, args [][]byte) Value {
 // combineBits applies and, or or xor to two chunks whose zeros at the end may be missing. It changes a.
 func combineBits(op string, a, b []byte) []byte {
 	n := min(len(a), len(b))
-	switch op {
-	case "and":
-		for i, x := range b[:n] {
-			a[i] &= x
-		}
+	if op == "xor" {
+		subtle.XORBytes(a, a[:n], b)
+		return append(a, b[n:]...)
+	}
+	// a|b is a^b^(a&b), so one loop serves both.
+	either, i := -uint64(btoi(op == "or")), 0
+	for ; i+8 <= n; i += 8 {
+		x, y := binary.LittleEndian.Uint64(a[i:]), binary.LittleEndian.Uint64(b[i:])
+		binary.LittleEndian.PutUint64(a[i:], x&y^(x^y)&either)
+	}
+	for ; i < n; i++ {
+		a[i] = a[i]&b[i] ^ (a[i]^b[i])&byte(either)
+	}
+	if op == "and" {
 		return a[:n]
-	case "or":
-		for i, x := range b[:n] {
-			a[i] |= x
-		}
-	default:
-		for i, x := range b[:n] {
-			a[i] ^= x
-		}
 	}
 	return append(a, b[n:]...)
 }
+
+var allOnes = bytes.Repeat([]byte{0xff}, chunkBytes)

@@ -62,8 +62,19 @@ func (k *Keyspace) readBlob(b blob) []byte {
 
 // blobReply returns a blob as a reply. It reads nothing if that does not fit.
 func (k *Keyspace) blobReply(b blob) Value {
-	k.reserve(b.size)
-	return Bulk(k.readBlob(b))
+	if k.reserve(b.size); !k.InChunks {
+		return Bulk(k.readBlob(b))
+	}
+	reply := Value{Type: TypeChunks, Int: int64(b.size), Items: k.Arena.newValues(chunksOf(b.size))}
+	for i := range chunksOf(b.size) {
+		c, size := k.get(b.row(i)), min(chunkBytes, b.size-i*chunkBytes)
+		if len(c) < size {
+			k.spend(size)
+			c = append(make([]byte, 0, size), c...)
+		}
+		reply.Items = append(reply.Items, Bulk(c[:size]))
+	}
+	return reply
 }
 
 func (k *Keyspace) writeBlob(b blob, value []byte) {

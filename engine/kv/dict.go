@@ -22,11 +22,16 @@ type dict struct {
 
 func (k *Keyspace) openSet(key []byte) *dict { return &dict{k.openTree(key, KindSet), KindSet} }
 
-// find returns the rank of name and its entry, or the rank at which it would be inserted.
-func (d *dict) find(name []byte) (rank int, e entry, found bool) {
+func (d *dict) get(name []byte) (e entry, found bool) {
 	if d.paged {
-		return d.seek(d.k.hashed(name))
+		return d.lookup(d.k.hashed(name))
 	}
+	_, e, found = d.find(name)
+	return e, found
+}
+
+// find returns the rank of name in an inline dict and its entry, or the rank at which it would be inserted.
+func (d *dict) find(name []byte) (rank int, e entry, found bool) {
 	d.k.spend(len(d.inline) / 8)
 	for node := d.inline; len(node) > 0; rank++ {
 		other, value, rest := cutEntry(node)
@@ -39,7 +44,7 @@ func (d *dict) find(name []byte) (rank int, e entry, found bool) {
 }
 
 func (d *dict) has(name []byte) bool {
-	_, _, found := d.find(name)
+	_, found := d.get(name)
 	return found
 }
 

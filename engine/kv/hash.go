@@ -99,7 +99,7 @@ func (h *hash) stored(name []byte) (field, bool) {
 	} else if edited {
 		return *f, true
 	}
-	_, e, found := h.fields.find(name)
+	e, found := h.fields.get(name)
 	return parseField(e), found
 }
 

@@ -10,27 +10,28 @@ import (
 // sketchWork is the work of decoding a HyperLogLog and then encoding, merging or counting it.
 const sketchWork = 32 << 10
 
-// openSketch opens a string that is a HyperLogLog. A missing key is an empty one.
-func (k *Keyspace) openSketch(key []byte) (*object, *hll.Sketch) {
-	const errFormat = "WRONGTYPE Key is not a valid HyperLogLog string value."
+const errSketchFormat = "WRONGTYPE Key is not a valid HyperLogLog string value."
+
+// openSketch opens a string that is a HyperLogLog, and passes its value to parse, unless the key is missing.
+func (k *Keyspace) openSketch(key []byte, parse func(value []byte) error) *object {
 	o := k.openAs(key, KindString)
 	if k.spend(sketchWork); o.kind == KindNone {
-		return o, new(hll.Sketch)
+		return o
 	}
 	if stringLen(o) > hll.BytesMax {
-		fail(errFormat)
+		fail(errSketchFormat)
 	}
-	s, err := hll.Parse(k.stringOf(o))
-	if errors.Is(err, hll.ErrCorrupt) {
+	if err := parse(k.stringOf(o)); errors.Is(err, hll.ErrCorrupt) {
 		fail("INVALIDOBJ Corrupted HLL object detected")
 	} else if err != nil {
-		fail(errFormat)
+		fail(errSketchFormat)
 	}
-	return o, s
+	return o
 }
 
 func cmdPFAdd(k *Keyspace, args [][]byte) Value {
-	o, s := k.openSketch(args[1])
+	var s hll.Sketch
+	o := k.openSketch(args[1], s.Parse)
 	changed := o.kind == KindNone
 	for _, element := range args[2:] {
 		changed = s.Add(element) || changed
@@ -50,24 +51,37 @@ func cmdPFAdd(k *Keyspace, args [][]byte) Value {
 	return Int(1)
 }
 
-// mergeSketches returns the first of the keys, and the union of all.
-func (k *Keyspace) mergeSketches(keys [][]byte) (*object, *hll.Sketch) {
-	o, s := k.openSketch(keys[0])
+// mergeSketches makes an empty sketch the union of the keys, and returns the first of them.
+func (k *Keyspace) mergeSketches(s *hll.Sketch, keys [][]byte) *object {
+	o := k.openSketch(keys[0], s.Parse)
 	for _, key := range keys[1:] {
-		_, other := k.openSketch(key)
-		s.Merge(other)
+		var other hll.Sketch
+		k.openSketch(key, other.Parse)
+		s.Merge(&other)
 	}
-	return o, s
+	return o
 }
+
+var sketchCounts hll.Counts
 
 // cmdPFCount does not store the count in the value as Valkey does, so it is a read.
 func cmdPFCount(k *Keyspace, args [][]byte) Value {
-	_, s := k.mergeSketches(args[1:])
-	return Int(s.Count())
+	if len(args) > 2 {
+		var s hll.Sketch
+		k.mergeSketches(&s, args[1:])
+		return Int(s.Count())
+	}
+	var count int64
+	k.openSketch(args[1], func(value []byte) (err error) {
+		count, err = sketchCounts.Of(Key{k.DB, args[1]}.Hash(), value)
+		return err
+	})
+	return Int(count)
 }
 
 func cmdPFMerge(k *Keyspace, args [][]byte) Value {
-	o, s := k.mergeSketches(args[1:])
+	var s hll.Sketch
+	o := k.mergeSketches(&s, args[1:])
 	s.Invalidate()
 	k.putString(o, s.Bytes(), o.expiry)
 	k.notify(keyevent.String, "pfadd", o)

@@ -61,6 +61,8 @@ type Keyspace struct {
 	Seed uint64
 	// InScript is set while a script calls the command. SORT then orders a set even if BY names a constant.
 	InScript bool
+	// InChunks allows replies of TypeChunks, which spare a long value one copy.
+	InChunks bool
 	// Room bounds the size of a reply. A command whose reply does not fit fails with errs.ReplyTooLarge and changes nothing.
 	Room int
 	// Budget, if set, replaces the limit on a command's work that feature level 3 has.

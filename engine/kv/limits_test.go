@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -337,6 +338,26 @@ func BenchmarkQueue(b *testing.B) {
 				}
 				b.ReportMetric(float64(m.rows.writes-before.writes)/float64(b.N), "rows/op")
 			})
+		}
+	}
+}
+
+func TestUnsortedSortReadsOnlyItsRange(t *testing.T) {
+	m := newMemory(t)
+	for i := range 20_000 {
+		m.want(fmt.Sprint("RPUSH l ", i), fmt.Sprint(i+1))
+	}
+	for command, want := range map[string]string{
+		"SORT l BY nosort LIMIT 5 2": "[5 6]", "SORT l BY nosort DESC LIMIT 5 2": "[19994 19993]", "SORT l BY nosort DESC LIMIT 19999 -1": "[0]",
+	} {
+		reads := map[uint32]int{}
+		for _, m.Level = range []uint32{feature.Level9, feature.Level10} {
+			before := m.rows.reads
+			m.want(command, want)
+			reads[m.Level] = m.rows.reads - before
+		}
+		if reads[feature.Level10] > 10 || reads[feature.Level9] < 50 {
+			t.Errorf("%s: rows read at each level: %v", command, reads)
 		}
 	}
 }

@@ -56,18 +56,10 @@ func cmdSort(mayStore bool) func(*Keyspace, [][]byte) Value {
 	return func(k *Keyspace, args [][]byte) Value {
 		o := parseSortOptions(args[2:], mayStore)
 		source := k.open(args[1])
-		items := k.sortItems(source)
 		if o.unsorted && source.kind == KindSet && (o.stores || k.InScript && k.Level >= feature.Level4) {
 			o.unsorted, o.alpha, o.by = false, true, nil
 		}
-		if !o.unsorted {
-			k.sort(items, &o)
-		} else if o.descending && source.kind != KindSet {
-			slices.Reverse(items)
-		}
-		if items = items[atMost(max(o.offset, 0), len(items)):]; o.count >= 0 {
-			items = items[:atMost(o.count, len(items))]
-		}
+		items := k.sortedItems(source, &o)
 		if len(o.gets) == 0 {
 			o.gets = [][]byte{[]byte("#")}
 		}
@@ -107,26 +99,59 @@ func cmdSort(mayStore bool) func(*Keyspace, [][]byte) Value {
 	}
 }
 
-func (k *Keyspace) sortItems(o *object) (items []sortItem) {
-	add := func(element []byte) bool {
-		k.spend(writeWork)
-		items = append(items, sortItem{element: element})
-		return true
+// limit returns the range that LIMIT selects among n elements.
+func (o *sortOptions) limit(n int) (from, to int) {
+	from = atMost(max(o.offset, 0), n)
+	if o.count < 0 {
+		return from, n
 	}
-	switch o.kind {
+	return from, from + atMost(o.count, n-from)
+}
+
+// sortedItems returns the elements of a key that the options select, in their order.
+func (k *Keyspace) sortedItems(source *object, o *sortOptions) (items []sortItem) {
+	var size int
+	var walk func(from, to int, reverse bool, visit visitor)
+	var element func(e entry) []byte
+	switch source.kind {
 	case KindNone:
+		return nil
 	case KindList:
-		l := k.listOf(o)
-		items = make([]sortItem, 0, k.capacity(l.len()))
-		l.walk(0, l.len(), false, func(e entry) bool { return add(l.valueOf(e)) })
+		l := k.listOf(source)
+		size, walk, element = l.len(), l.walk, l.valueOf
 	case KindSet, KindZSet:
-		source := operand{tree: k.treeOf(o)}
-		items = make([]sortItem, 0, k.capacity(source.count))
-		source.each(func(m scored) bool { return add(m.member) })
+		set := operand{tree: k.treeOf(source)}
+		size, element = set.count, func(e entry) []byte { return set.parse(e).member }
+		walk = func(from, to int, reverse bool, visit visitor) { set.walk(from, to, reverse, visit) }
 	default:
 		fail(errWrongType)
 	}
-	return items
+	read := func(from, to int) {
+		items = make([]sortItem, 0, k.capacity(to-from))
+		walk(from, to, false, func(e entry) bool {
+			items = append(items, sortItem{element: element(e)})
+			k.spend(writeWork)
+			return true
+		})
+	}
+	from, to := o.limit(size)
+	reversed := o.unsorted && o.descending && source.kind != KindSet
+	switch {
+	case !o.unsorted || k.Level < feature.Level10: // the work is part of the log format
+		read(0, size)
+	case reversed:
+		read(size-to, size-from)
+		from, to = 0, to-from
+	default:
+		read(from, to)
+		from, to = 0, to-from
+	}
+	if reversed {
+		slices.Reverse(items)
+	} else if !o.unsorted {
+		k.sort(items, o)
+	}
+	return items[from:to]
 }
 
 func (k *Keyspace) sort(items []sortItem, o *sortOptions) {

@@ -56,9 +56,9 @@ type tree struct {
 	height      int
 	// staged are the edits that update has not applied yet.
 	staged []keyEdit
-	// seeks counts the searches of inner nodes, and indexes has those nodes by their address.
-	seeks   int
-	indexes map[*byte]nodeIndex
+	// lookups counts the calls of lookup, and indexes has its inner nodes by their address.
+	lookups int
+	indexes map[*byte][]int32
 }
 
 func (t *tree) decode(r *codec.Reader) {

@@ -6,29 +6,25 @@ import (
 	"sort"
 )
 
-// A node can only be read from its start. A command that has searched an inner node indexAfter times decodes it, and then bisects
-// it. It reads the same rows, so its work is the same. indexesMax bounds the memory at about 1 MiB.
-const indexAfter, indexesMax = 4, 64
-
-type nodeIndex struct {
-	searches int
-	children []rankedChild
-}
-
-// rankedChild is a child with the number of elements below its earlier siblings.
-type rankedChild struct {
-	separator []byte
-	node      uint64
-	rank      int
-}
-
 // seek returns the number of elements below key, and the element with that key.
 func (t *tree) seek(key []byte) (rank int, e entry, found bool) {
 	node := t.top()
 	for range t.height {
-		number, below := t.childFor(node, key)
-		rank, node = rank+below, t.load(number)
+		c, rest := cutChild(node)
+		for len(rest) > 0 {
+			next, after := cutChild(rest)
+			if bytes.Compare(next.separator, key) > 0 {
+				break
+			}
+			rank, c, rest = rank+c.count, next, after
+		}
+		node = t.load(c.node)
 	}
+	below, e, found := seekInLeaf(node, key)
+	return rank + below, e, found
+}
+
+func seekInLeaf(node, key []byte) (rank int, e entry, found bool) {
 	for ; len(node) > 0; rank++ {
 		other, value, rest := cutEntry(node)
 		if !startsBelow(other, key) {
@@ -48,44 +44,41 @@ func startsBelow(a, b []byte) bool {
 	return len(a) >= 4 && len(b) >= 4 && binary.BigEndian.Uint32(a) < binary.BigEndian.Uint32(b)
 }
 
-// childFor returns the child of an inner node that may have key, and the number of elements in the children before it.
-func (t *tree) childFor(node, key []byte) (number uint64, rank int) {
-	if children := t.indexOf(node); children != nil {
-		c := children[sort.Search(len(children)-1, func(i int) bool { return bytes.Compare(children[i+1].separator, key) > 0 })]
-		return c.node, c.rank
+// A node can only be read from its start. After indexAfter lookups, a command notes where the entries of each inner node begin, and
+// bisects them. indexesMax bounds that memory.
+const indexAfter, indexesMax = 2, 256
+
+// lookup is seek without the rank, for commands that search many keys. It reads the same rows, so its work is the same.
+func (t *tree) lookup(key []byte) (e entry, found bool) {
+	if t.lookups++; t.lookups <= indexAfter || len(t.indexes) >= indexesMax {
+		_, e, found = t.seek(key)
+		return e, found
 	}
-	c, rest := cutChild(node)
-	for len(rest) > 0 {
-		next, after := cutChild(rest)
-		if bytes.Compare(next.separator, key) > 0 {
-			break
-		}
-		rank, c, rest = rank+c.count, next, after
+	node := t.top()
+	for range t.height {
+		starts := t.indexOf(node)
+		c, _ := cutChild(node[starts[sort.Search(len(starts)-1, func(i int) bool {
+			separator, _, _ := cutEntry(node[starts[i+1]:])
+			return bytes.Compare(separator, key) > 0
+		})]:])
+		node = t.load(c.node)
 	}
-	return c.node, rank
+	_, e, found = seekInLeaf(node, key)
+	return e, found
 }
 
-// indexOf returns the children of an inner node, or nil if it is not worth decoding yet. Nodes are immutable, so one at the same
-// address is the same node.
-func (t *tree) indexOf(node []byte) []rankedChild {
-	if t.seeks++; t.seeks <= indexAfter || len(node) == 0 {
-		return nil
-	}
-	if t.indexes == nil {
-		t.indexes = make(map[*byte]nodeIndex)
-	}
-	index, known := t.indexes[&node[0]]
-	if index.children != nil || !known && len(t.indexes) == indexesMax {
-		return index.children
-	}
-	if index.searches++; index.searches == indexAfter {
-		index.children = make([]rankedChild, 0, len(node)/8)
-		for rest, rank := node, 0; len(rest) > 0; {
-			var c child
-			c, rest = cutChild(rest)
-			index.children, rank = append(index.children, rankedChild{c.separator, c.node, rank}), rank+c.count
+// indexOf returns the offsets of an inner node's entries. Nodes are immutable, so one at the same address is the same node.
+func (t *tree) indexOf(node []byte) []int32 {
+	starts := t.indexes[&node[0]]
+	if starts == nil {
+		starts = make([]int32, 0, min(len(node), nodeBytes)/6)
+		for rest := node; len(rest) > 0; _, _, rest = cutEntry(rest) {
+			starts = append(starts, int32(len(node)-len(rest)))
 		}
+		if t.indexes == nil {
+			t.indexes = map[*byte][]int32{}
+		}
+		t.indexes[&node[0]] = starts
 	}
-	t.indexes[&node[0]] = index
-	return index.children
+	return starts
 }

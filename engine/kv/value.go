@@ -34,6 +34,8 @@ const (
 	// text. RESP2 writes the digits or the text as a bulk string. Both need feature level 5.
 	TypeBigNumber
 	TypeVerbatim
+	// TypeChunks is a bulk string whose parts are in Items, and whose length is in Int. It has no encoding: see Keyspace.InChunks.
+	TypeChunks
 )
 
 // VerbatimHeadBytes is the size of the format and the colon of a TypeVerbatim.

@@ -52,15 +52,15 @@ type Sketch struct {
 	cached uint64
 }
 
-// Parse decodes a value.
-func Parse(b []byte) (*Sketch, error) {
+// Parse decodes a value into an empty sketch.
+func (s *Sketch) Parse(b []byte) error {
 	if len(b) < headerBytes || string(b[:4]) != magic || b[4] > encodingSparse || b[4] == encodingDense && len(b) != headerBytes+packedBytes {
-		return nil, ErrFormat
+		return ErrFormat
 	}
-	s := &Sketch{dense: b[4] == encodingDense, cached: binary.LittleEndian.Uint64(b[8:])}
+	s.dense, s.cached = b[4] == encodingDense, binary.LittleEndian.Uint64(b[8:])
 	if b = b[headerBytes:]; s.dense {
 		copy(s.packed[:], b)
-		return s, nil
+		return nil
 	}
 	at := 0
 	for ; len(b) > 0 && at < registers; b = b[1:] {
@@ -71,7 +71,7 @@ func Parse(b []byte) (*Sketch, error) {
 			b = b[1:]
 			at += int(op&0x3f)<<8 + int(b[0]) + 1
 		case op < 0x80:
-			return nil, ErrCorrupt
+			return ErrCorrupt
 		default:
 			for end := at + int(op&3) + 1; at < end; at++ {
 				s.raise(at%registers, op>>2&0x1f+1)
@@ -79,9 +79,9 @@ func Parse(b []byte) (*Sketch, error) {
 		}
 	}
 	if at != registers || len(b) > 0 {
-		return nil, ErrCorrupt
+		return ErrCorrupt
 	}
-	return s, nil
+	return nil
 }
 
 func (s *Sketch) register(i int) byte {

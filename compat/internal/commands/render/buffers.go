@@ -9,7 +9,7 @@ import (
 const IdleBytesMax = 16 << 10
 
 // pooledBytesMax bounds the reply buffers that are reused.
-const pooledBytesMax = 1 << 20
+const pooledBytesMax = 2 << 20
 
 // largeBuffers holds reply buffers that are too large for an idle connection to keep.
 var largeBuffers sync.Pool

@@ -67,7 +67,7 @@ type Queue struct {
 	out resp.Buffer
 	// spare is the second output buffer, which is swapped with out for each write.
 	spare []byte
-	// ahead holds what is sent before out: large pub/sub messages, and the output before each.
+	// ahead holds what is sent before out: large pub/sub messages, and the output before each of those and before a large reply.
 	ahead []output
 	// writing is the size of the socket write in progress and of ahead, without the messages.
 	writing int
@@ -179,9 +179,13 @@ func (q *Queue) Emit() {
 	q.mu.Lock()
 	if len(q.queue) == q.head {
 		q.noteLargeLocked(len(q.w.B))
-		if len(q.out.B) == 0 && len(q.w.B) > memory.FreeBytes {
-			q.out.B, q.w.B = q.w.B, q.out.B // swap the buffers to avoid copying a large reply
-		} else {
+		switch { // a large reply is not copied
+		case len(q.out.B) == 0 && len(q.w.B) > memory.FreeBytes:
+			q.out.B, q.w.B = q.w.B, q.out.B
+		case len(q.w.B) > writeChunk:
+			q.ahead, q.writing = append(q.ahead, output{bytes: q.out.B}), q.writing+len(q.out.B)
+			q.out.B, q.w.B = q.w.B, nil
+		default:
 			q.out.B = codec.Append(q.out.B, q.w.B)
 		}
 		q.queuedLocked(q.command.Receipt)

@@ -58,8 +58,8 @@ func (rows) answer(sh *shard.Shard, q *proto.Query, now int64, out *proto.Stream
 }
 
 // SampleSize is the number of keys sampled for the average TTL. It is small because sampling blocks
-// Apply.
-const SampleSize = 1000
+// Apply, and some clients send INFO on each connection.
+const SampleSize = 32
 
 func (rows) stats(ks *keyspace.State) proto.Keyspace {
 	out := proto.Keyspace{Expired: ks.Expired}

@@ -121,7 +121,7 @@ func ReadRun(sh *shard.Shard, run *keyread.Run, now int64) (n int) {
 	defer views.Put(v)
 	k := sh.Keyspace.Fill(&v.keyspace, 0, max(now, sh.Store.Stamp.Cluster))
 	k.Budget, v.budget, v.skips = &v.budget, kv.Budget{Elements: lockedElementsMax, Skips: &v.skips}, kv.StepSkips
-	k.Arena = replyArenas.Get().(*kv.Arena)
+	k.Arena, k.InChunks = replyArenas.Get().(*kv.Arena), true
 	defer replyArenas.Put(k.Arena)
 	defer k.Arena.Reset()
 	for more := true; more && n < len(run.Commands); n++ {
