@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/routefile"
+	"tercet.dev/tercet/internal/lazysort"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/auth"
 )
@@ -117,13 +118,13 @@ func (l *listing) matchesGroup(name string) bool {
 	return l.matches(name) || l.matches(routefile.Label(name))
 }
 
-// page sorts the entries and returns those of the page. Ties are in the order of their names.
+// page returns the entries of the page. Ties are in the order of their names.
 func (l *listing) page(entries []entry) []entry {
 	key, sign := sortKeys[l.sort], 1
 	if l.descending {
 		sign = -1
 	}
-	slices.SortFunc(entries, func(a, b entry) int {
+	sorted := lazysort.Ascending(entries, func(a, b entry) int {
 		if key == nil {
 			return sign * a.compareName(b)
 		}
@@ -132,8 +133,14 @@ func (l *listing) page(entries []entry) []entry {
 		}
 		return a.compareName(b)
 	})
-	entries = entries[min(l.offset, len(entries)):]
-	return entries[:min(l.limit, len(entries))]
+	var first []entry
+	for e := range sorted {
+		if len(first)-l.offset >= l.limit {
+			break
+		}
+		first = append(first, e)
+	}
+	return first[min(l.offset, len(first)):]
 }
 
 // list is one page of topics or groups. Total counts all that match.

@@ -2,7 +2,6 @@ package queue
 
 import (
 	"tercet.dev/tercet/engine/internal/groups/group"
-	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/shard"
 )
@@ -14,9 +13,10 @@ type allGroupsRequest struct {
 }
 
 func (r allGroupsRequest) run(sh *shard.Shard, now int64) (p groupPage, _ error) {
-	for _, name := range order.SortedWhere(sh.Topics.ByName, func(t *topic.Topic) bool {
-		return t.Name >= r.topic && len(group.Of(t).ByName) > 0 && !sh.Store.Hidden(t.Name)
-	}) {
+	for name := range listedTopics(sh, order.From(sh.Topics.ByName, r.topic)) {
+		if len(group.Of(sh.Topics.ByName[name]).ByName) == 0 {
+			continue
+		}
 		one := groupsRequest{topic: name, limit: r.limit - len(p.groups)}
 		if name == r.topic {
 			one.after = r.after

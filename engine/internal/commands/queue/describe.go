@@ -2,8 +2,8 @@ package queue
 
 import (
 	"cmp"
+	"iter"
 	"slices"
-	"sort"
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/groups/backlog"
@@ -43,24 +43,32 @@ type topicsRequest struct {
 }
 
 func (r topicsRequest) run(sh *shard.Shard, now int64) (p topicPage, err error) {
-	names := order.SortedWhere(sh.Topics.ByName, func(t *topic.Topic) bool { return !sh.Store.Hidden(t.Name) })
-	p.topics, p.more, err = page(names, r.after, r.limit, func(name string) (proto.TopicInfo, error) {
+	p.topics, p.more, err = page(listedTopics(sh, order.After(sh.Topics.ByName, r.after)), r.limit, func(name string) (proto.TopicInfo, error) {
 		return topicInfo(sh.Topics, sh.Topics.ByName[name], now)
 	})
 	return p, err
 }
 
-// page describes up to limit of the sorted names that follow after.
-func page[T any](names []string, after string, limit int, describe func(name string) (T, error)) (items []T, more bool, err error) {
-	names = names[sort.Search(len(names), func(i int) bool { return names[i] > after }):]
-	for _, name := range names[:min(len(names), limit)] {
+// listedTopics leaves out the names of hidden topics.
+func listedTopics(sh *shard.Shard, names iter.Seq[string]) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		names(func(name string) bool { return sh.Store.Hidden(name) || yield(name) })
+	}
+}
+
+// page describes up to limit of the names.
+func page[T any](names iter.Seq[string], limit int, describe func(name string) (T, error)) (items []T, more bool, err error) {
+	for name := range names {
+		if len(items) >= limit {
+			return items, true, nil
+		}
 		item, err := describe(name)
 		if err != nil {
 			return nil, false, err
 		}
 		items = append(items, item)
 	}
-	return items, len(names) > limit, nil
+	return items, false, nil
 }
 
 type groupPage struct {
@@ -104,7 +112,7 @@ func (r groupsRequest) run(sh *shard.Shard, now int64) (p groupPage, err error) 
 		return p, err
 	}
 	groups := group.Of(t).ByName
-	p.groups, p.more, err = page(order.SortedKeys(groups), r.after, r.limit, func(name string) (proto.GroupInfo, error) {
+	p.groups, p.more, err = page(order.After(groups, r.after), r.limit, func(name string) (proto.GroupInfo, error) {
 		g := groups[name]
 		info, err := groupInfo(sh.Groups, g, "", now)
 		if err == nil && r.everyDeployment && g.Settings.Deployment != "" {

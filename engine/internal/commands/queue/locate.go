@@ -1,8 +1,7 @@
 package queue
 
 import (
-	"slices"
-
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
@@ -28,18 +27,15 @@ func (l location) answer() (proto.Answer, []uint64) {
 }
 
 func (r locateRequest) run(sh *shard.Shard, now int64) (location, error) {
-	var incs []uint64
-	for inc, t := range sh.Topics.ByInc {
-		if inc >= r.from && !sh.Store.Hidden(t.Name) {
-			incs = append(incs, inc)
+	searched := 0
+	for inc := range order.From(sh.Topics.ByInc, r.from) {
+		name := sh.Topics.ByInc[inc].Name
+		if sh.Store.Hidden(name) {
+			continue
 		}
-	}
-	slices.Sort(incs)
-	for n, inc := range incs {
-		if n == locateTopicsMax {
+		if searched++; searched > locateTopicsMax {
 			return location{next: inc}, nil
 		}
-		name := sh.Topics.ByInc[inc].Name
 		_, err := timelineRequest{name, r.id}.run(sh, now)
 		if errs.CodeOf(err) != errs.MessageNotFound {
 			return location{topics: []proto.TopicInfo{{Name: name}}}, err
