@@ -7,7 +7,9 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/resptest"
@@ -52,15 +54,53 @@ func encode(commands [][]string) (request []byte) {
 	return request
 }
 
-// repeat returns the function that runs commands n times.
-func (s side) repeat(commands [][]string) func(n int) {
-	request := encode(commands)
-	return func(n int) {
-		for ; n > 0 && !s.b.Failed(); n -= pipelineMax {
-			times := min(n, pipelineMax)
-			s.exchange(bytes.Repeat(request, times), times*len(commands))
-		}
+// clients is how many connections send the commands that are not pipelined.
+const clients = 32
+
+// dial returns the side with a new connection.
+func (s side) dial() side {
+	s.conn = resptest.Dial(s.b, s.conn.RemoteAddr().String())
+	return s
+}
+
+// parse splits each command into words.
+func parse(commands []string, expand *strings.Replacer) (parsed [][]string) {
+	for _, command := range commands {
+		parsed = append(parsed, strings.Fields(expand.Replace(command)))
 	}
+	return parsed
+}
+
+// time returns the CPU time of a case in a database.
+func (s side) time(c timedCase, db string) time.Duration {
+	words := []string{"{100}", strings.Join(numbered("m%d", 0, 100), " "), "{db}", db, "{sha}", sha}
+	if !c.waits {
+		request := encode(parse(c.commands, strings.NewReplacer(words...)))
+		return s.cost(s.b, func(n int) {
+			for ; n > 0 && !s.b.Failed(); n -= pipelineMax {
+				times := min(n, pipelineMax)
+				s.exchange(bytes.Repeat(request, times), times*len(c.commands))
+			}
+		})
+	}
+	var each []func(n int)
+	for i := range clients {
+		own, commands := s.dial(), parse(c.commands, strings.NewReplacer(append(words, "{client}", strconv.Itoa(i))...))
+		defer own.conn.Close()
+		own.do([]string{"SELECT", db})
+		each = append(each, func(n int) {
+			for _, command := range slices.Repeat(commands, n) {
+				own.do(command)
+			}
+		})
+	}
+	return s.cost(s.b, func(n int) {
+		var running sync.WaitGroup
+		for _, run := range each {
+			running.Go(func() { run(n) })
+		}
+		running.Wait()
+	}) / clients
 }
 
 func startValkey(b *testing.B) side {
@@ -75,12 +115,13 @@ func startValkey(b *testing.B) side {
 	return s
 }
 
+const script, sha = "return 1", "e0e1f9fabfc9d4800c877a703b823ac0578ff8db"
+
 func BenchmarkCommands(b *testing.B) {
-	const script, sha = "return 1", "e0e1f9fabfc9d4800c877a703b823ac0578ff8db"
 	const library = "#!lua name=one\nredis.register_function{function_name = 'one', callback = function() return 1 end, flags = {'no-writes'}}"
 	c := harness.Start(b, harness.Options{})
 	tercet, valkey := side{b, "Tercet", resptest.Dial(b, c.Leader().Valkey), serversOf(c)}, startValkey(b)
-	cases, _ := readCases(b)
+	cases, _ := readCases(b, "commands.txt")
 	selected := regexp.MustCompile(*only)
 	var rows []row
 	for db, shape := range shapes {
@@ -88,16 +129,10 @@ func BenchmarkCommands(b *testing.B) {
 			s.do([]string{"SCRIPT", "LOAD", script}, []string{"FUNCTION", "LOAD", "REPLACE", library}, []string{"SELECT", strconv.Itoa(db)})
 			s.do(shape.fill()...)
 		}
-		expand := strings.NewReplacer("{100}", strings.Join(numbered("m%d", 0, 100), " "), "{db}", strconv.Itoa(db), "{sha}", sha)
 		for _, c := range cases {
-			if !selected.MatchString(c.name) {
-				continue
+			if selected.MatchString(c.name) {
+				rows = append(rows, row{c.name, shape.name, tercet.time(c, strconv.Itoa(db)), valkey.time(c, strconv.Itoa(db))})
 			}
-			var commands [][]string
-			for _, command := range c.commands {
-				commands = append(commands, strings.Fields(expand.Replace(command)))
-			}
-			rows = append(rows, row{c.name, shape.name, tercet.cost(b, tercet.repeat(commands)), valkey.cost(b, valkey.repeat(commands))})
 		}
 	}
 	report(b, "Valkey", rows)
