@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/lazysort"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -238,10 +239,9 @@ func (dt *Tables) List(table, key, after string, since uint64, limit int) (list 
 				keys = append(keys, key)
 			}
 		}
-		slices.Sort(keys)
 	}
 	size := 0
-	for _, key := range keys {
+	for key := range lazysort.Ascending(keys, strings.Compare) {
 		d := t[key]
 		if size += len(key) + len(d.value); len(list) == limit || size > proto.AnswerBytes && len(list) > 0 {
 			return list, true

@@ -106,6 +106,8 @@ type database struct {
 	from, to *side
 	// hasKeys is set once the comparison has found a key at the source.
 	hasKeys bool
+	// wasEmpty is set if the destination had no key when the run began.
+	wasEmpty bool
 }
 
 // Run copies and then compares. A key that cannot be copied is a warning and shows in the report. After an error, the report is incomplete.
@@ -164,7 +166,8 @@ func (c *copier) open(ctx context.Context) error {
 			}
 			return fmt.Errorf("database %d: %w", source.Database, err)
 		}
-		c.databases, c.total = append(c.databases, &database{from: from, to: to}), c.total+size
+		taken, err := to.size(ctx, c.Match) // a failure only costs a lookup for each key
+		c.databases, c.total = append(c.databases, &database{from: from, to: to, wasEmpty: err == nil && taken == 0}), c.total+size
 	}
 	if c.VerifyOnly {
 		return nil
@@ -252,8 +255,12 @@ func (c *copier) reconcile(ctx context.Context, db *database, key string) error 
 }
 
 func (c *copier) copyKey(ctx context.Context, db *database, key string) error {
+	first := c.reconcile
+	if db.wasEmpty && !c.Replace { // transfer overwrites nothing
+		first = c.transfer
+	}
 	err := retry(ctx, func() error {
-		err := c.reconcile(ctx, db, key)
+		err := first(ctx, db, key)
 		if errors.Is(err, errAppeared) {
 			err = c.reconcile(ctx, db, key)
 		}
