@@ -35,9 +35,12 @@ func bullMQMissing() error {
 }
 
 // runBullMQ adds and completes BullMQ jobs in the queue w.Topic, from a Node.js process whose pid it passes to started. Each completed job
-// counts as a message.
-func runBullMQ(ctx context.Context, c cluster, w bench.Workload, way string, started func(pid int), hooks bench.Hooks) (*bench.Result, error) {
-	script, err := startBullMQ(ctx, c, way, "bench.js", w.Topic, strconv.Itoa(w.Publishers), strconv.Itoa(w.Size))
+// counts as a message. With jobs waiting, the turns share one queue.
+func runBullMQ(ctx context.Context, c cluster, w bench.Workload, waiting int64, way string, started func(pid int), hooks bench.Hooks) (*bench.Result, error) {
+	if waiting > 0 {
+		w.Topic = "waiting"
+	}
+	script, err := startBullMQ(ctx, c, way, "bench.js", w.Topic, strconv.Itoa(w.Publishers), strconv.Itoa(w.Size), fmt.Sprint(waiting))
 	if err != nil {
 		return nil, err
 	}

@@ -25,6 +25,8 @@ type line struct {
 	Backlog int64 `json:"backlog,omitempty"`
 	// BullMQ runs BullMQ jobs under Node.js instead of publishing.
 	BullMQ bool `json:"bullmq,omitempty"`
+	// Waiting is the number of jobs that BullMQ's queue has when a turn begins.
+	Waiting int64 `json:"waiting,omitempty"`
 	// Worker, if set, is the language of a process that drains W.Messages with W.Consumers handlers, or sends them.
 	Worker string `json:"worker,omitempty"`
 	// List, if set, names the workload of Valkey list commands that the clients run instead of publishing.

@@ -399,7 +399,7 @@ func (r *runner) measure(ctx context.Context, l line, who contender) (m measurem
 			defer func() { err = errors.Join(err, r.awaitIdle(ctx, c)) }()
 		case l.BullMQ:
 			run = func(hooks bench.Hooks) (*bench.Result, error) {
-				return runBullMQ(ctx, c, w, who.Way, func(pid int) { pids[clientProcess] = pid }, hooks)
+				return runBullMQ(ctx, c, w, l.Waiting, who.Way, func(pid int) { pids[clientProcess] = pid }, hooks)
 			}
 		case l.Worker != "":
 			run = func(hooks bench.Hooks) (*bench.Result, error) {

@@ -144,6 +144,10 @@ func (t *lineTable) volumes() {
 	t.add("volume-bullmq", "no WAIT: BullMQ jobs, added and completed", who(wayRESP, sysValkey, sysPostgres), func(l *line, w *bench.Workload) {
 		l.NoWait, l.BullMQ, w.Publishers, w.Size = true, true, 50, 100
 	})
+	waiting := t.jobs * 15 / 100
+	t.add("volume-bullmq-waiting", "no WAIT: BullMQ jobs, with "+countText(waiting)+" waiting", who(wayRESP, sysValkey), func(l *line, w *bench.Workload) {
+		l.NoWait, l.BullMQ, l.Waiting, w.Publishers = true, true, waiting, 50
+	})
 	sends, jobs, peers := t.backlog/12, t.backlog/6, who(wayHTTP, sysValkey, sysPostgres)
 	t.addWorker("volume-send", javaScript, besideJavaScript+sendTitle+batchesCalls, peers, 50, 1, sends)
 	t.addWorker("volume-worker", javaScript, besideJavaScript+workerTitle, withReceiveAhead(peers), 0, 1, jobs)
