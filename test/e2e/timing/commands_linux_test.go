@@ -118,7 +118,8 @@ func startValkey(b *testing.B) side {
 const script, sha = "return 1", "e0e1f9fabfc9d4800c877a703b823ac0578ff8db"
 
 func BenchmarkCommands(b *testing.B) {
-	const library = "#!lua name=one\nredis.register_function{function_name = 'one', callback = function() return 1 end, flags = {'no-writes'}}"
+	const library = "#!lua name=one\nredis.register_function{function_name = 'one', callback = function() return 1 end, flags = {'no-writes'}}\n" +
+		"redis.register_function('sum', function() local n = 0 for i = 1, 100000 do n = n + i % 7 * i end return 1 end)"
 	c := harness.Start(b, harness.Options{})
 	tercet, valkey := side{b, "Tercet", resptest.Dial(b, c.Leader().Valkey), serversOf(c)}, startValkey(b)
 	cases, _ := readCases(b, "commands.txt")
