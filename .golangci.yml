@@ -190,6 +190,9 @@ linters:
       # Helpers that hand the answer to their caller, who reads and closes it.
       - path: (_test\.go$|^server/servertest/|^test/)
         linters: [bodyclose]
+      # Users' backup keys are X25519, as age-keygen makes them.
+      - text: "SA1019: filippo.io/age\\.(GenerateX25519Identity|ParseRecipients) "
+        linters: [staticcheck]
       - path: ^server/servertest/
         linters: [errcheck]
 formatters:

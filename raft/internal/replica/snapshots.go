@@ -442,7 +442,7 @@ func (k *sink) Cancel() error {
 	}
 	k.over = true
 	_ = k.w.CloseWithError(errors.New("the transfer was cancelled"))
-	<-k.done // wait for the receiver; its error is expected, as the install was abandoned
+	<-k.done //nolint:errcheck // the receiver's error is expected, as the install was abandoned
 	return k.abort()
 }
 
