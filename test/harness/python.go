@@ -22,7 +22,7 @@ func PythonBin(tb testing.TB, dir string) string {
 	install.Stderr = tb.Output()
 	bin, err := install.Output()
 	if err != nil {
-		tb.Fatalf("this test needs Python >= 3.11 with venv: %v; see `make deps`", err)
+		tb.Fatalf("this test needs Python >= 3.15 with venv: %v; see `make deps`", err)
 	}
 	return strings.TrimSpace(string(bin))
 }

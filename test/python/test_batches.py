@@ -3,7 +3,7 @@
 import asyncio
 import os
 import unittest
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 from support import http, receive
 from tercet_queue import BatchItem, Found, Status, Topic, find_message
@@ -96,7 +96,7 @@ class Limits(unittest.TestCase):
 
     def test_reminders(self):
         topic = Topic("reminders", int)
-        due = datetime.now(timezone.utc) + timedelta(hours=1)
+        due = datetime.now(UTC) + timedelta(hours=1)
         cancelled, moved = topic.send_batch([1, 2], delay=due)
         self.assertEqual(topic.status(moved, "test"), Status("delayed"))
         self.assertEqual([topic.cancel(cancelled) for _ in "12"], [True, False])

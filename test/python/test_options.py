@@ -8,6 +8,7 @@ import time
 import unittest
 import uuid
 from contextlib import nullcontext
+from datetime import datetime
 from pathlib import Path
 from typing import Any
 
@@ -22,7 +23,6 @@ from tercet_queue import (
     flush_outbox,
     set_hooks,
 )
-from tercet_queue.message import parse_time
 
 TABLE = Path(__file__).parents[2] / "clients/testdata/options.json"
 PAYLOAD = {"text": "é🙂", "list": [1, None]}
@@ -89,7 +89,9 @@ def stored(topic):
 
 
 def seconds(start, end):
-    return round((parse_time(end) - parse_time(start)).total_seconds())
+    return round(
+        (datetime.fromisoformat(end) - datetime.fromisoformat(start)).total_seconds()
+    )
 
 
 def in_python(row, way):

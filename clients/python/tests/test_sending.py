@@ -2,7 +2,7 @@ import asyncio
 import random
 import threading
 import time
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from typing import Any
 from unittest.mock import Mock
 
@@ -179,7 +179,7 @@ def test_a_bad_message_fails_alone(node):
 
 
 def test_delays(node):
-    for delay in 0.2, timedelta(seconds=1.5), datetime(2020, 1, 1, tzinfo=timezone.utc):
+    for delay in 0.2, timedelta(seconds=1.5), datetime(2020, 1, 1, tzinfo=UTC):
         topic.send(1, delay=delay)
     assert [r.headers["vqs-delay-seconds"] for r in node.requests] == ["1", "2", "0"]
     topic.send(1, delay=delay, debounce_key="k")

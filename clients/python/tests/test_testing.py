@@ -1,5 +1,5 @@
 import asyncio
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 import pytest
 
@@ -27,7 +27,7 @@ def test_run_handler():
     async def handle(m: Message[int]):
         raise LookupError(m.payload, m.key, m.due_at, m.metadata.delivery_count)
 
-    due = datetime.now(timezone.utc)
+    due = datetime.now(UTC)
     for run in run_handler, lambda *a, **k: asyncio.run(run_handler_async(*a, **k)):
         with pytest.raises(LookupError) as caught:
             run(handle, 1, key="k", due_at=due, delivery_count=3)

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from contextlib import closing
 from functools import cache, partial
 from queue import Empty, SimpleQueue
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import quote
 
 import httpx2
@@ -52,7 +52,6 @@ UNSENT = (
     httpx2.ProxyError,
 )
 
-T = TypeVar("T")
 log = logging.getLogger("tercet")
 
 
@@ -137,7 +136,7 @@ class Client:
         verify, proxy = self.options["verify"], self.proxies[url]
         return httpx2.HTTPTransport(verify=verify, trust_env=False, proxy=proxy, **pool)
 
-    def request(
+    def request[T](
         self,
         method: str,
         path: str,
@@ -201,7 +200,7 @@ class Client:
                 pause = backoff.after(error, began)
             time.sleep(pause)
 
-    def _attempt_with_copies(
+    def _attempt_with_copies[T](
         self,
         send: Callable[..., httpx2.Response],
         read: Callable[[httpx2.Response], T],
@@ -252,7 +251,7 @@ class Client:
             for flight in running:
                 flight.abandon()
 
-    def result(
+    def result[T](
         self,
         node: Node,
         respond: Callable[[], httpx2.Response],
@@ -323,12 +322,12 @@ def _explain(url: str, cause: Exception) -> TercetError:
         error = TercetError(f"{body['error']} ({body['code']})")
         error.code, error.outcome_unknown = body["code"], body["outcome"] != "none"
         error.retryable, error.hint = is_retryable(status), body.get("hint", "")
-    except (ValueError, KeyError, TypeError):  # a proxy's response
+    except ValueError, KeyError, TypeError:  # a proxy's response
         error = TercetError(f"{url}: HTTP {status}")
     return error
 
 
-def per_process(create: Callable[[], T]) -> Callable[[], T]:
+def per_process[T](create: Callable[[], T]) -> Callable[[], T]:
     """Cache a value. A forked child gets its own connections, threads and locks."""
     values: dict[int, T] = {}
 

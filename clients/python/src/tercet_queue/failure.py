@@ -36,8 +36,7 @@ def describe(error: BaseException, size: int = REASON_BYTES_MAX) -> str:
     root = error
     for _ in range(10):
         context = None if root.__suppress_context__ else root.__context__
-        grouped = getattr(root, "exceptions", None)  # as from a TaskGroup
-        first = grouped[0] if isinstance(grouped, tuple) and grouped else None
+        first = root.exceptions[0] if isinstance(root, BaseExceptionGroup) else None
         root = root.__cause__ or first or context or root
     cause = "" if root is error else _shorten(f"; cause: {_summary(root)}", size // 3)
     suffix = cause + _shorten(_place(error) or _place(root), size // 2)

@@ -7,7 +7,7 @@ import re
 import threading
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Literal, TypeVar, get_args, get_origin, get_type_hints
+from typing import Any, Literal, get_args, get_origin, get_type_hints
 
 from vercel import queue as sdk
 
@@ -15,7 +15,6 @@ from . import hooks
 from .codec import Codec
 from .message import Delivery, Message
 
-F = TypeVar("F", bound=Callable[..., object])
 RunAsync = Callable[..., object]  # takes an asynchronous function and its argument
 Start = Literal["beginning", "end"]
 CONCURRENCY = 10
@@ -101,7 +100,7 @@ def _parser(hint: Any) -> Callable[[bytes], object]:
 handlers: dict[tuple[str, str], Handler] = {}
 
 
-def subscribe(
+def subscribe[F: Callable[..., object]](
     *,
     topic: str,
     consumer_group: str,
@@ -125,7 +124,7 @@ def subscribe(
     )
 
 
-def registrar(
+def registrar[F: Callable[..., object]](
     topic: str,
     consumer_group: str,
     concurrency: int | None,

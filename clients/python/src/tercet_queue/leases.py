@@ -5,6 +5,7 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import batched
 from typing import Any
 from urllib.parse import quote
 
@@ -137,8 +138,7 @@ class Leases:
     ) -> dict[Delivery, str]:
         """Change leases, and return the error code of each that failed."""
         codes: dict[str, str] = {}
-        for start in range(0, len(batch), BATCH_MAX):
-            receipts = [d.receipt for d in batch[start : start + BATCH_MAX]]
+        for receipts in batched([d.receipt for d in batch], BATCH_MAX, strict=False):
             codes |= client().request(
                 "POST",
                 self.path + action,

@@ -4,11 +4,10 @@ import asyncio
 from collections.abc import Awaitable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any, TypeVar
+from typing import Any
 
 from vercel import queue as sdk
 
-T = TypeVar("T")
 CANCELLED = "the message was cancelled"
 
 
@@ -52,7 +51,7 @@ class Delivery:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Message(sdk.Message[T]):
+class Message[T](sdk.Message[T]):
     """The `payload`, `message_id` and `metadata` of Vercel's SDK, and the headers."""
 
     _delivery: Delivery = field(repr=False)
@@ -70,7 +69,7 @@ class Message(sdk.Message[T]):
     def due_at(self) -> datetime | None:
         """The time of the tick, if a schedule sent the message."""
         due = self.headers.get("tercet-schedule-due")
-        return parse_time(due) if due else None
+        return datetime.fromisoformat(due) if due else None
 
     def raise_if_cancelled(self) -> None:
         """Raise CancelledError once the handler should stop.
@@ -80,7 +79,3 @@ class Message(sdk.Message[T]):
         """
         if self._delivery.cancelled:
             raise asyncio.CancelledError(self._delivery.cancelled)
-
-
-def parse_time(text: str) -> datetime:
-    return datetime.fromisoformat(text.replace("Z", "+00:00"))

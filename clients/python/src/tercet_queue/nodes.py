@@ -82,7 +82,7 @@ class Node:
     def just_evicted(self) -> bool:
         return time.monotonic() - self.evicted_at < AVOID_SECONDS
 
-    def leads(self, member: "Node") -> bool:
+    def leads(self, member: Node) -> bool:
         return self.role == "leader" and self.cluster == member.cluster
 
     def reset_counts(self) -> None:

@@ -1,8 +1,7 @@
 """Sends a message if and only if the application's Postgres transaction commits."""
 
 import asyncio
-
-from typing_extensions import Unpack
+from typing import Unpack
 
 from . import backend, hooks
 from .outbox_relay import Flushed

@@ -7,8 +7,8 @@ import re
 import time
 from collections.abc import Mapping
 from datetime import datetime, timedelta
+from typing import TypedDict
 
-from typing_extensions import TypedDict
 from vercel.queue import Duration
 
 from .client import RETRY_SECONDS

@@ -7,6 +7,7 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from datetime import datetime
 from functools import partial
 from queue import SimpleQueue
 from typing import Any
@@ -17,7 +18,7 @@ from . import frames
 from .client import NODE_FAILURES, client, group_path
 from .flight import Events, Flight, Outcome, response_of
 from .handler import Handler
-from .message import Delivery, parse_time
+from .message import Delivery
 from .nodes import Node
 
 RESPONSE_SECONDS = 0.25  # a younger poll is likely to be leasing messages
@@ -85,7 +86,7 @@ class Poller:
         for reader in self.readers:
             reader.join(deadline - time.monotonic())
 
-    def _read_on(self, connection: "_Connection", events: Events) -> None:
+    def _read_on(self, connection: _Connection, events: Events) -> None:
         _, outcome = events.get()
         connection.http.close()
         self.on_late(_what_arrived(outcome))
@@ -147,8 +148,8 @@ def _delivery(headers: dict[str, str], body: bytes) -> Delivery:
         id=headers["Vqs-Message-Id"],
         receipt=headers["Vqs-Receipt-Handle"],
         count=max(int(headers["Vqs-Delivery-Count"]) - handoffs, 1),
-        created_at=parse_time(headers["Vqs-Timestamp"]),
-        expires_at=parse_time(expires) if expires else None,
+        created_at=datetime.fromisoformat(headers["Vqs-Timestamp"]),
+        expires_at=datetime.fromisoformat(expires) if expires else None,
         content_type=headers["Content-Type"],
         body=body,
         headers={n: value for n, value in headers.items() if not n[0].isupper()},

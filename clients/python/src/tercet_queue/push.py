@@ -13,6 +13,7 @@ import re
 import threading
 import time
 from collections.abc import Mapping
+from datetime import datetime
 from urllib.parse import quote
 
 from vercel.queue import RetryAfter
@@ -21,7 +22,7 @@ from .client import TercetError, client, full_name, log
 from .failure import FinalError, Snooze, describe
 from .handler import STUCK_SECONDS, Handler, RunAsync, handlers
 from .leases import Leases
-from .message import CANCELLED, Delivery, parse_time
+from .message import CANCELLED, Delivery
 
 BODY_BYTES_MAX = 1 << 16
 ERROR_BYTES_MAX = 200
@@ -122,8 +123,10 @@ def _receive(leases: Leases, message_id: str) -> Delivery:
         id=message_id,
         receipt=message["receiptHandle"],
         count=message["deliveryCount"],
-        created_at=parse_time(message["timestamp"]),
-        expires_at=parse_time(message["expiresAt"]) if "expiresAt" in message else None,
+        created_at=datetime.fromisoformat(message["timestamp"]),
+        expires_at=datetime.fromisoformat(message["expiresAt"])
+        if "expiresAt" in message
+        else None,
         content_type=message["contentType"],
         body=base64.b64decode(message["body"]),
         headers=message.get("headers", {}),

@@ -1,7 +1,8 @@
 """Sends messages to a topic that has no type."""
 
+from typing import Unpack
+
 from pydantic_core import to_json
-from typing_extensions import Unpack
 
 from . import backend, hooks
 from .codec import keeps_aliases

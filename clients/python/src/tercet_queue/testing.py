@@ -6,10 +6,8 @@ import uuid
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
-from datetime import datetime, timezone
-from typing import Any
-
-from typing_extensions import TypedDict, Unpack
+from datetime import UTC, datetime
+from typing import Any, TypedDict, Unpack
 
 from . import backend
 from .handler import Handler, handlers, on_loop
@@ -91,7 +89,7 @@ def _prepare(
         id=uuid.uuid4().hex,
         receipt="",
         count=options.get("delivery_count", 1),
-        created_at=datetime.now(timezone.utc),
+        created_at=datetime.now(UTC),
         expires_at=None,
         content_type=media_type.decode(),
         body=body,

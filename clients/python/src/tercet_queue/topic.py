@@ -3,10 +3,9 @@
 import asyncio
 import re
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Generic, Protocol, TypeVar, overload
+from typing import Any, Protocol, Unpack, overload
 
 from pydantic import BaseModel
-from typing_extensions import Unpack
 
 from . import backend, hooks
 from .client import TercetError, error_of
@@ -17,11 +16,8 @@ from .outgoing import JSON, Delay, Outgoing, SendOptions
 from .publish import MessageID, Result
 from .status import Status
 
-T = TypeVar("T")
-R = TypeVar("R")
 
-
-class BatchItem(Generic[T]):
+class BatchItem[T]:
     """A payload of `send_batch` with options of its own."""
 
     def __init__(self, payload: T, **options: Unpack[SendOptions]) -> None:
@@ -34,16 +30,16 @@ class BatchError(Exception):
     results: list[Result]
 
 
-class _Decorator(Protocol[T]):
+class _Decorator[T](Protocol):
     @overload
-    def __call__(
+    def __call__[R](
         self, f: Callable[[Message[T]], R], /
     ) -> Callable[[Message[T]], R]: ...
     @overload
-    def __call__(self, f: Callable[[T], R], /) -> Callable[[T], R]: ...
+    def __call__[R](self, f: Callable[[T], R], /) -> Callable[[T], R]: ...
 
 
-class Topic(Generic[T]):
+class Topic[T]:
     """A topic of JSON messages, which Pydantic validates when sent and received."""
 
     @overload

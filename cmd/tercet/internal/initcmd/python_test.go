@@ -19,14 +19,14 @@ func TestPythonProjects(t *testing.T) {
 		"requirements": {
 			"--worker", files{"requirements.txt": "# vercel-queue[typed]\n", "package.json": "{}"},
 			files{"queue_worker.py": "\nimport queue_handlers", "tercet_queue/__init__.py": "send"},
-			"pip install 'vercel-queue>=0.10,<1' 'httpx2>=2,<3' 'pydantic>=2.11,<3'",
+			"pip install 'vercel-queue>=0.10,<1' 'httpx2>=2,<3' 'pydantic>=2.14,<3'",
 		},
 		"installed": {
 			"--worker", files{"requirements.txt": clitest.UTF16("httpx2==2.18.4\r\npydantic==2.14.4\r\nvercel_queue==0.10.0\r\n")}, nil,
 			":\n\n  cd DIR\n  tercet dev -- python -m queue_worker\n",
 		},
 		"old SDK":     {"--worker", files{"requirements.txt": "vercel-queue[typed]==0.8.0"}, nil, "pip install"},
-		"no Pydantic": {"--worker", files{"pyproject.toml": `vercel-queue = "^0.10"`, "poetry.lock": ""}, nil, "poetry add 'httpx2>=2,<3' 'pydantic>=2.11,<3'\n"},
+		"no Pydantic": {"--worker", files{"pyproject.toml": `vercel-queue = "^0.10"`, "poetry.lock": ""}, nil, "poetry add 'httpx2>=2,<3' 'pydantic>=2.14,<3'\n"},
 		"package": {
 			"--worker", files{"pyproject.toml": named, "src/my_shop/__init__.py": "", "uv.lock": ""},
 			files{"src/my_shop/queue_worker.py": "from . import queue_handlers", "tercet.yaml": `"My-Shop"`},

@@ -13,7 +13,7 @@ import (
 )
 
 // pythonRequirements are those of the client's package, whose copy imports them. Pydantic brings the others.
-var pythonRequirements = []string{"vercel-queue>=0.10,<1", "httpx2>=2,<3", "pydantic>=2.11,<3"}
+var pythonRequirements = []string{"vercel-queue>=0.10,<1", "httpx2>=2,<3", "pydantic>=2.14,<3"}
 
 // A pythonProject is what the text of a project's files says about it.
 type pythonProject struct {

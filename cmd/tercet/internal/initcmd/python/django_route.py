@@ -1,6 +1,7 @@
 """The route to which Tercet pushes the messages of all handlers."""
 
 from asgiref.sync import async_to_sync
+from django.contrib.auth.decorators import login_not_required
 from django.db import connections, transaction
 from django.http import HttpRequest, HttpResponse
 from django.urls import path
@@ -11,6 +12,7 @@ import queue_handlers  # noqa: F401 - registers the handlers
 from tercet_queue.push import BODY_BYTES_MAX, handle_push
 
 
+@login_not_required
 @csrf_exempt  # the signature authenticates a push
 @require_POST
 def push(request: HttpRequest) -> HttpResponse:
@@ -21,7 +23,6 @@ def push(request: HttpRequest) -> HttpResponse:
     return HttpResponse(text, status=status, headers=headers)
 
 
-vars(push)["login_required"] = False  # login_not_required, which needs Django 5.1
 for alias in connections:  # ATOMIC_REQUESTS would commit after the acknowledgement
     push = transaction.non_atomic_requests(alias)(push)
 
