@@ -29,7 +29,7 @@ func java(tb testing.TB, class string, args ...string) []string {
 		tb.Fatalf("java/build: %v\n%s", err, path)
 	}
 	// The options shorten the start.
-	return append([]string{"java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Dfile.encoding=UTF-8", "-cp", path, "drivers." + class}, args...)
+	return append([]string{"java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", path, "drivers." + class}, args...)
 }
 
 func javaDriver(library string) func(testing.TB, int) (producer, worker []string) {

@@ -86,15 +86,15 @@ func TestJavaClient(t *testing.T) {
 	testenv.Integration(t)
 	url, document := startNode(t)
 	run := workIn(t, document)
-	const plugin = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1"
-	run("mvn", "-B", "-q", plugin+":copy", "-Dartifact=org.openapitools:openapi-generator-cli:7.27.0", "-DoutputDirectory=.", "-Dmdep.stripVersion")
+	const plugin = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0"
+	run("mvn", "-B", "-q", plugin+":copy", "-Dartifact=org.openapitools:openapi-generator-cli:7.29.0", "-DoutputDirectory=.", "-Dmdep.stripVersion")
 	run("java", "-XX:TieredStopAtLevel=1", "-jar", "openapi-generator-cli.jar", "generate", "-g", "java", "-i", "openapi.json",
 		"-p", "useSingleRequestParameter=true")
 	run("mvn", "-B", "-q", plugin+":copy-dependencies", "-DincludeScope=compile", "-DoutputDirectory=lib")
-	run("sh", "-c", `javac -J-XX:TieredStopAtLevel=1 -encoding UTF-8 -cp 'lib/*' -d classes $(find src/main -name '*.java')`)
+	run("sh", "-c", `javac -J-XX:TieredStopAtLevel=1 -cp 'lib/*' -d classes $(find src/main -name '*.java')`)
 	program, _ := filepath.Abs("testdata/RoundTrip.java")
 	run("javac", "-Xlint:all,-path,-classfile", "-Werror", "-cp", "lib/*:classes", "-d", "classes", program)
-	got := run("java", "-Dfile.encoding=UTF-8", "-Dstdout.encoding=UTF-8", "-cp", "lib/*:classes", "RoundTrip", url)
+	got := run("java", "-Dstdout.encoding=UTF-8", "-cp", "lib/*:classes", "RoundTrip", url)
 	if want := "same ID: true\nbody: {\"city\":\"Łódź\"}\nnext: null\nacknowledged: 1\nnodes: 1\n"; got != want {
 		t.Errorf("got:\n%swant:\n%s", got, want)
 	}

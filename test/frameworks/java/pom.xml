@@ -5,13 +5,14 @@
   <parent>
     <groupId>org.springframework.boot</groupId>
     <artifactId>spring-boot-starter-parent</artifactId>
-    <version>4.2.0</version>
+    <version>4.2.1</version>
     <relativePath/>
   </parent>
   <groupId>dev.tercet</groupId>
   <artifactId>drivers</artifactId>
   <version>0</version>
   <properties>
+    <java.version>25</java.version>
     <lettuce.version>7.9.0.RELEASE</lettuce.version>
     <jedis.version>8.0.2</jedis.version>
   </properties>
@@ -31,7 +32,7 @@
     <dependency>
       <groupId>org.redisson</groupId>
       <artifactId>redisson</artifactId>
-      <version>4.8.0</version>
+      <version>4.9.0</version>
     </dependency>
     <dependency>
       <groupId>io.valkey</groupId>
