@@ -92,11 +92,7 @@ func workerCommand(ctx context.Context, language string) (*exec.Cmd, error) {
 	case golang:
 		return exec.CommandContext(ctx, goJobs), nil
 	case javaScript:
-		node, err := which(cached("node/bin/node"))
-		if err != nil {
-			return nil, errors.New(notInstalled + "Node.js 22, which .ci/deps report installs for Graphile Worker")
-		}
-		return exec.CommandContext(ctx, node, filepath.Join(bullMQPackage, "jobs.js")), bullMQMissing()
+		return exec.CommandContext(ctx, "node", filepath.Join(bullMQPackage, "jobs.js")), bullMQMissing()
 	}
 	bin, err := exec.CommandContext(ctx, ".ci/venv", pythonPackage).Output()
 	if err != nil {

@@ -15,7 +15,6 @@ import (
 // TestInitRoutes pushes to the route of `tercet init --push`, in each framework's production build.
 func TestInitRoutes(t *testing.T) {
 	testenv.Integration(t)
-	harness.UseNode(t, 24)
 	for name, c := range map[string]struct {
 		files        map[string]string
 		build, entry string
@@ -23,7 +22,7 @@ func TestInitRoutes(t *testing.T) {
 		"hono":    {map[string]string{"package.json": `{"type": "module", "dependencies": {"hono": "5"}}`}, "", "server.js"},
 		"fastify": {map[string]string{"package.json": `{"dependencies": {"fastify": "5"}}`}, "", "server.js"},
 		"sveltekit": {map[string]string{
-			"package.json": `{"type": "module", "devDependencies": {"@sveltejs/kit": "3"}, "dependencies": {"@vercel/queue": "0.11"}}`,
+			"package.json": `{"type": "module", "devDependencies": {"@sveltejs/kit": "3"}, "dependencies": {"@vercel/queue": "0.12"}}`,
 			"src/app.html": "%sveltekit.head%<div>%sveltekit.body%</div>",
 			"vite.config.js": `import adapter from "@sveltejs/adapter-node";
 				import { sveltekit } from "@sveltejs/kit/vite";

@@ -65,7 +65,7 @@ func TestWorkersPage(t *testing.T) {
 }
 
 var typeScriptProject = map[string]string{
-	"package.json": `{"type": "module", "dependencies": {"tsx": "4", "@types/node": "20"}}`,
+	"package.json": `{"type": "module", "dependencies": {"tsx": "4", "@types/node": "26"}}`,
 	"tsconfig.json": `{"compilerOptions": {"module": "nodenext", "target": "es2020", "lib": ["es2020"], "types": [], "skipLibCheck": true,
 		"strict": true, "noUncheckedIndexedAccess": true, "exactOptionalPropertyTypes": true, "noUnusedLocals": true,
 		"verbatimModuleSyntax": true, "erasableSyntaxOnly": true}}`,
@@ -87,7 +87,7 @@ func TestInitWorkerTypes(t *testing.T) {
 func TestCopiesAreSound(t *testing.T) {
 	testenv.Integration(t)
 	beside(t)
-	const tsc = `sed -i /@ts-nocheck/d lib/tercet/*; ../../node_modules/.bin/tsc --noEmit --strict --module nodenext --target es2022 --lib es2022 --types node `
+	const tsc = `sed -i /@ts-nocheck/d lib/tercet/*; ../../node_modules/.bin/tsc --noEmit --strict --module nodenext --target es2025 --lib es2025 --types node `
 	const names = `node -e 'import("./lib/tercet/%s.js").then((m) => console.log(Object.keys(m).filter((name) => !/^(default|module.exports)$/.test(name)).join()))'`
 	for _, system := range []string{"module", "commonjs"} {
 		files := map[string]string{"package.json": fmt.Sprintf(`{"type": %q, "dependencies": {"express": "5"}}`, system)}

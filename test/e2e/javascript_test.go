@@ -140,6 +140,7 @@ func TestJavaScriptPage(t *testing.T) {
 	p := newProject(t, directoryBeside(t, "clients", "shop"), map[string]string{
 		"hooks.test.js":     repositoryFile(t, "test/e2e/clients/hooks.test.js"),
 		"reminders.test.js": repositoryFile(t, "test/e2e/clients/reminders.test.js"),
+		"tracing.cjs":       repositoryFile(t, "test/e2e/clients/tracing.cjs"),
 	})
 	if err := os.CopyFS(p.dir, os.DirFS("../../examples/worker")); err != nil {
 		t.Fatal(err)

@@ -17,7 +17,7 @@ import (
 
 // The releases of the client that the tests run, by the names they are installed by.
 const (
-	sdkNewest = "queue-newest"  // 0.11.0
+	sdkNewest = "queue-newest"  // 0.12.1
 	sdkMiddle = "@vercel/queue" // 0.6.0
 	sdkOldest = "queue-oldest"  // 0.1.1
 )

@@ -20,7 +20,7 @@ func InstallPackages(tb testing.TB, dir string) {
 	testenv.Requires(tb, "Node.js")
 	for _, name := range []string{"node", "npm"} {
 		if _, err := exec.LookPath(name); err != nil {
-			tb.Fatalf("this test needs Node.js >= 20.9 with npm: %v; see `make deps`", err)
+			tb.Fatalf("this test needs Node.js >= 26 with npm: %v; see `make deps`", err)
 		}
 	}
 	installing.Lock()

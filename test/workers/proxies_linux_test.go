@@ -56,10 +56,9 @@ func TestRestartBehindHAProxy(t *testing.T) {
 	testenv.Eventually(t, "HAProxy to notice", func() bool { return noticed.MatchString(c.haproxy.Log()) })
 }
 
-// From Node.js 26, `fetch` prefers HTTP/2, and keeps using a connection whose requests have timed out.
+// `fetch` prefers HTTP/2, and keeps using a connection whose requests have timed out.
 func TestPushHelperLeavesADeadConnection(t *testing.T) {
 	testenv.Integration(t)
-	harness.UseNode(t, 26)
 	c, certificates := startCluster(t, harness.Options{Nodes: 1}), harness.NewCertificates(t, t.TempDir())
 	node, _ := url.Parse(c.urls[0])
 	proxy := httputil.NewSingleHostReverseProxy(node)

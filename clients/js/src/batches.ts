@@ -16,7 +16,7 @@ export class Batches<Item extends { message: Sized }> {
   private most = BATCH_MAX;
 
   constructor(items: Item[]) {
-    this.stack = items.slice().reverse();
+    this.stack = items.toReversed();
   }
 
   get done(): boolean {
@@ -40,11 +40,11 @@ export class Batches<Item extends { message: Sized }> {
   }
 
   putFirst(items: Item[]): void {
-    this.stack.push(...items.slice().reverse());
+    this.stack.push(...items.toReversed());
   }
 
   putLast(items: Item[]): void {
-    this.stack.unshift(...items.slice().reverse());
+    this.stack.unshift(...items.toReversed());
   }
 
   takeAll(): Item[] {

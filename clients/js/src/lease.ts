@@ -105,8 +105,7 @@ function acknowledge(lease: Held): Promise<void> {
   let batch = acknowledging.get(group);
   if (!batch) {
     const leases: Held[] = [];
-    let resolve: (done: Promise<void>) => void;
-    const done = new Promise<void>((settle) => (resolve = settle));
+    const { promise: done, resolve } = Promise.withResolvers<void>();
     const send = (): void => {
       clearImmediate(immediate);
       acknowledging.delete(group);

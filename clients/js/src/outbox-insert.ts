@@ -38,6 +38,6 @@ function rowHeaders({ headers, generated }: Outgoing): string {
   // The prefix of generated keys is for a sender that knows which attempt is its first, and a relay never does.
   if (generated) headers[IDEMPOTENCY_KEY] = `outbox-${randomUUID()}`;
   // As in a request, half of a surrogate pair becomes U+FFFD. Postgres would refuse it.
-  const wellFormed = (_: string, value: unknown): unknown => (typeof value === "string" ? Buffer.from(value).toString() : value);
+  const wellFormed = (_: string, value: unknown): unknown => (typeof value === "string" ? value.toWellFormed() : value);
   return JSON.stringify({ ...headers, "content-type": "application/json" }, wellFormed);
 }

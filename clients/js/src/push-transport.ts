@@ -64,7 +64,7 @@ export function connect<Client extends object>(client: Client, observe?: Observe
   }
   const api = Object(client)[Symbol.for("@vercel/queue.apiClient")];
   if (api?.fetch && api.withRegion) redirect(api);
-  else if (splitURLs(process.env.TERCET_URL ?? "").length > 1) throw new Error("a list in TERCET_URL needs @vercel/queue 0.11");
+  else if (splitURLs(process.env.TERCET_URL ?? "").length > 1) throw new Error("a list in TERCET_URL needs @vercel/queue 0.11 or later");
   return client;
 }
 
@@ -158,8 +158,8 @@ const http1: Dispatcher = {
   dispatch: (options, handler) => globalDispatcher().dispatch({ ...options, allowH2: false }, handler),
 };
 
-/** `fetch` prefers HTTP/2 from undici 8, which Node.js 26 has. */
-const fetchOptions = (): object => (parseInt(process.versions.undici ?? "") >= 8 ? { dispatcher: http1 } : {});
+/** The DOM's types for `fetch` lack this option. */
+const FETCH_OPTIONS: object = { dispatcher: http1 };
 
 /** Uses `fetch`, as the SDK does, because an application may have given it a proxy, a CA or a mock. */
 async function exchangeByFetch(request: Exchange): Promise<Reply> {
@@ -180,7 +180,7 @@ async function exchangeByFetch(request: Exchange): Promise<Reply> {
   });
   try {
     const content = body.length > 0 ? new Uint8Array(body) : null;
-    const response = await fetch(url, { method, headers, body: content, signal: timeout.signal, ...fetchOptions() });
+    const response = await fetch(url, { method, headers, body: content, signal: timeout.signal, ...FETCH_OPTIONS });
     const fields: Record<string, string> = {};
     response.headers.forEach((value, name) => (fields[name] = value));
     clearTimeout(timer); // a large message may take long to arrive

@@ -48,7 +48,7 @@ function start(): Worker {
   // With `new Worker`, a bundler would take the source for the name of a file.
   const worker: Worker = Reflect.construct(Worker, [SOURCE, { eval: true, execArgv: [] }]);
   worker.on("message", (result) => waiting.get(result.id)?.(result));
-  worker.on("error", (error) => {
+  worker.on("error", (error: Error) => {
     thread = undefined;
     waiting.forEach((resolve) => resolve({ error: error.message }));
   });

@@ -2,9 +2,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { context, propagation, SpanStatusCode, trace } from "@opentelemetry/api";
-import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from "@opentelemetry/sdk-trace-node";
+import { InMemorySpanExporter, SimpleSpanProcessor } from "@opentelemetry/sdk-trace";
 import * as Sentry from "@sentry/node";
 import { runWorker, topic } from "./lib/tercet/index.js";
+import { startTracing } from "./tracing.cjs";
 
 // Sends three messages at once, so that two share a batch, and lets each handler fail.
 async function failThreeJobs(name, onStop) {
@@ -22,8 +23,7 @@ async function failThreeJobs(name, onStop) {
 
 test("each handler's span is a child of its sender's", async (t) => {
   const exporter = new InMemorySpanExporter();
-  const provider = new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] });
-  provider.register();
+  const provider = startTracing(new SimpleSpanProcessor({ exporter }));
   t.after(() => [context, propagation, trace].forEach((api) => api.disable()));
   await import("./opentelemetry.js");
   await failThreeJobs("traced", () => provider.forceFlush());

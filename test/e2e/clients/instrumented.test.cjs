@@ -5,9 +5,9 @@ const { test } = require("node:test");
 const { context, propagation, ROOT_CONTEXT } = require("@opentelemetry/api");
 const { registerInstrumentations } = require("@opentelemetry/instrumentation");
 const { HttpInstrumentation } = require("@opentelemetry/instrumentation-http");
-const { NodeTracerProvider } = require("@opentelemetry/sdk-trace-node");
+const { startTracing } = require("./tracing.cjs");
 
-new NodeTracerProvider().register();
+startTracing();
 registerInstrumentations({ instrumentations: [new HttpInstrumentation()] });
 const { setHooks, topic } = require("../../../clients/js/dist/cjs/index.js");
 

@@ -14,4 +14,4 @@ for example in nextjs express worker; do
 done
 ln -s "$PWD/../clients/node_modules" "$copy/worker/node_modules"
 tsc --noEmit --strict --noUncheckedIndexedAccess --noImplicitOverride --exactOptionalPropertyTypes --allowJs --checkJs --skipLibCheck \
-	--target es2022 --lib es2022 --types node --module preserve $(find "$copy" -mindepth 2 -type f ! -name "*.test.js" ! -name "*.d.ts")
+	--target es2025 --lib es2025 --types node --module preserve $(find "$copy" -mindepth 2 -type f ! -name "*.test.js" ! -name "*.d.ts")

@@ -23,7 +23,7 @@ test("@hey-api/openapi-ts sends, receives and acknowledges", async (t) => {
   for (const file of await readdir(dir, { recursive: true })) {
     if (!file.endsWith(".ts")) continue;
     const source = await readFile(join(dir, file), "utf8");
-    await writeFile(join(dir, file.replace(/ts$/, "js")), ts.transpile(source, { module: "commonjs", target: "es2022" }));
+    await writeFile(join(dir, file.replace(/ts$/, "js")), ts.transpile(source, { module: "commonjs", target: "es2025" }));
   }
   const types = await readFile(join(dir, "types.gen.ts"), "utf8");
   assert.ok(types.includes("Accept: 'application/json'"), "the types require Accept");

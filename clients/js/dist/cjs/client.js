@@ -1579,8 +1579,7 @@ function acknowledge(lease) {
     let batch = acknowledging.get(group);
     if (!batch) {
         const leases = [];
-        let resolve;
-        const done = new Promise((settle) => (resolve = settle));
+        const { promise: done, resolve } = Promise.withResolvers();
         const send = () => {
             clearImmediate(immediate);
             acknowledging.delete(group);
@@ -2203,7 +2202,7 @@ class Batches {
     stack;
     most = BATCH_MAX;
     constructor(items) {
-        this.stack = items.slice().reverse();
+        this.stack = items.toReversed();
     }
     get done() {
         return this.stack.length === 0;
@@ -2226,10 +2225,10 @@ class Batches {
         }
     }
     putFirst(items) {
-        this.stack.push(...items.slice().reverse());
+        this.stack.push(...items.toReversed());
     }
     putLast(items) {
-        this.stack.unshift(...items.slice().reverse());
+        this.stack.unshift(...items.toReversed());
     }
     takeAll() {
         return this.stack.splice(0).reverse();
@@ -3129,7 +3128,7 @@ function rowHeaders({ headers, generated }) {
     if (generated)
         headers[IDEMPOTENCY_KEY] = `outbox-${node_crypto.randomUUID()}`;
     // As in a request, half of a surrogate pair becomes U+FFFD. Postgres would refuse it.
-    const wellFormed = (_, value) => (typeof value === "string" ? Buffer.from(value).toString() : value);
+    const wellFormed = (_, value) => (typeof value === "string" ? value.toWellFormed() : value);
     return JSON.stringify({ ...headers, "content-type": "application/json" }, wellFormed);
 }
 

@@ -151,7 +151,7 @@ function connect(client, observe) {
     if (api?.fetch && api.withRegion)
         redirect(api);
     else if (splitURLs(process.env.TERCET_URL ?? "").length > 1)
-        throw new Error("a list in TERCET_URL needs @vercel/queue 0.11");
+        throw new Error("a list in TERCET_URL needs @vercel/queue 0.11 or later");
     return client;
 }
 function callTercet(path, body) {
@@ -239,8 +239,8 @@ const http1 = {
     },
     dispatch: (options, handler) => globalDispatcher().dispatch({ ...options, allowH2: false }, handler),
 };
-/** `fetch` prefers HTTP/2 from undici 8, which Node.js 26 has. */
-const fetchOptions = () => (parseInt(process.versions.undici ?? "") >= 8 ? { dispatcher: http1 } : {});
+/** The DOM's types for `fetch` lack this option. */
+const FETCH_OPTIONS = { dispatcher: http1 };
 /** Uses `fetch`, as the SDK does, because an application may have given it a proxy, a CA or a mock. */
 async function exchangeByFetch(request) {
     const { url, method, headers, body, timeoutSeconds, controls, background } = request;
@@ -264,7 +264,7 @@ async function exchangeByFetch(request) {
     });
     try {
         const content = body.length > 0 ? new Uint8Array(body) : null;
-        const response = await fetch(url, { method, headers, body: content, signal: timeout.signal, ...fetchOptions() });
+        const response = await fetch(url, { method, headers, body: content, signal: timeout.signal, ...FETCH_OPTIONS });
         const fields = {};
         response.headers.forEach((value, name) => (fields[name] = value));
         clearTimeout(timer); // a large message may take long to arrive

@@ -86,7 +86,7 @@ func TestProjects(t *testing.T) {
 		},
 		"own port": {
 			files{"package.json": `{"scripts": {"dev": "next dev -p 4000"}, "dependencies": {"next": "16", "@vercel/queue": "^0.6.0"}}`}, nil,
-			"@vercel/queue@0.11\n  tercet dev --app http://localhost:4000 -- npm run dev",
+			"@vercel/queue@0.12\n  tercet dev --app http://localhost:4000 -- npm run dev",
 		},
 		"own trigger": {
 			files{"package.json": next, "vercel.json": trigger, "app/q/route.js": "import {\n handleCallback,\n} from '@vercel/queue'"},

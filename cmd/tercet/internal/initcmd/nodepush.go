@@ -50,7 +50,7 @@ func (p *nodeProject) planPush() (*scaffold, error) {
 	}
 	s.Edits = append(s.Edits, p.middlewareAdvice(slices.Compact(routes))...)
 	if missingOrOld := regexp.MustCompile(`^$|^[~^=]?0\.(\d|10)\b`); missingOrOld.MatchString(p.version("@vercel/queue")) {
-		packages = append(packages, "@vercel/queue@0.11")
+		packages = append(packages, "@vercel/queue@0.12")
 	}
 	s.Next = p.install(packages)
 	s.addPushSteps(p.devURL(), p.startCommand()...)
