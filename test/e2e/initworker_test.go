@@ -87,7 +87,7 @@ func TestInitWorkerTypes(t *testing.T) {
 func TestCopiesAreSound(t *testing.T) {
 	testenv.Integration(t)
 	beside(t)
-	const tsc = `sed -i /@ts-nocheck/d lib/tercet/*; ../../node_modules/.bin/tsc --noEmit --strict --module nodenext --target es2025 --lib es2025 --types node `
+	const tsc = `sed -i /@ts-nocheck/d lib/tercet/*; ../../node_modules/.bin/tsc --ignoreConfig --noEmit --strict --module nodenext --target es2025 --lib es2025 --types node `
 	const names = `node -e 'import("./lib/tercet/%s.js").then((m) => console.log(Object.keys(m).filter((name) => !/^(default|module.exports)$/.test(name)).join()))'`
 	for _, system := range []string{"module", "commonjs"} {
 		files := map[string]string{"package.json": fmt.Sprintf(`{"type": %q, "dependencies": {"express": "5"}}`, system)}

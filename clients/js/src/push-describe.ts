@@ -8,10 +8,14 @@ import { LIBRARY_FILE, rootCause, shorten, stackFrames, summary } from "./descri
 /** What Tercet records of the header Tercet-Error. */
 export const ERROR_BYTES_MAX = 200;
 
-/** Returns an error's message, its root cause and the application's first stack frame. A long part leaves room for the others. */
-export async function describeBriefly(error: unknown): Promise<string> {
+/**
+ * Returns an error's message, its root cause and the application's first stack frame. A long part leaves room for the others.
+ * The errors of `fetch` have no frames at all, so the stack of `route` stands in.
+ */
+export async function describeBriefly(error: unknown, route?: Error): Promise<string> {
   const root = rootCause(error);
-  const frame = (await applicationFrame(error)) || (await applicationFrame(root));
+  const frameless = error instanceof Error && !/^\s+at /m.test(error.stack ?? "");
+  const frame = (await applicationFrame(error)) || (await applicationFrame(root)) || (frameless ? await applicationFrame(route) : "");
   const place = frame && ` (at ${frame.length > 60 ? "…" : ""}${frame.slice(-60)})`;
   const message = summarize(error);
   const room = ERROR_BYTES_MAX - Buffer.byteLength(place);

@@ -39,6 +39,7 @@ export function pushHandler<T>(
 ): (headers: Headers, body: Buffer | null, closed: AbortSignal) => Promise<Response> {
   let sdk: ((request: Request) => Promise<Response>) | undefined;
   let lastSucceeded = false;
+  const route = new Error(); // its stack has the line that creates the route
   return async (headers, body, closed) => {
     if (!body) return failure(413, "the request is too large");
     const unsigned = signatureProblem(headers, body);
@@ -60,7 +61,7 @@ export function pushHandler<T>(
       lastSucceeded = response.ok && push.errors.length === 0;
       if (push.errors.length === 0) return response;
       if (isSnooze(push.errors[0])) return await snoozed(push, push.errors[0].seconds);
-      const cause = await describeBriefly(push.errors[0]);
+      const cause = await describeBriefly(push.errors[0], route);
       const { afterSeconds, acknowledge, experimental_handoff: handoff } = Object(push.directive);
       const final = isFinal(push.errors[0]);
       if (!response.ok || (afterSeconds >= 0 && !acknowledge && !handoff)) {

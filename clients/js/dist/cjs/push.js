@@ -38,10 +38,14 @@ function receivedDetails({ headers, body }, found) {
 // Describes a pushed route's error. The text is shorter than a worker's, and the code is usually bundled.
 /** What Tercet records of the header Tercet-Error. */
 const ERROR_BYTES_MAX = 200;
-/** Returns an error's message, its root cause and the application's first stack frame. A long part leaves room for the others. */
-async function describeBriefly(error) {
+/**
+ * Returns an error's message, its root cause and the application's first stack frame. A long part leaves room for the others.
+ * The errors of `fetch` have no frames at all, so the stack of `route` stands in.
+ */
+async function describeBriefly(error, route) {
     const root = client.rootCause(error);
-    const frame = (await applicationFrame(error)) || (await applicationFrame(root));
+    const frameless = error instanceof Error && !/^\s+at /m.test(error.stack ?? "");
+    const frame = (await applicationFrame(error)) || (await applicationFrame(root)) || (frameless ? await applicationFrame(route) : "");
     const place = frame && ` (at ${frame.length > 60 ? "…" : ""}${frame.slice(-60)})`;
     const message = summarize(error);
     const room = ERROR_BYTES_MAX - Buffer.byteLength(place);
@@ -390,6 +394,7 @@ class ReportingTransport extends queue.JsonTransport {
 function pushHandler(handler, options) {
     let sdk;
     let lastSucceeded = false;
+    const route = new Error(); // its stack has the line that creates the route
     return async (headers, body, closed) => {
         if (!body)
             return failure(413, "the request is too large");
@@ -416,7 +421,7 @@ function pushHandler(handler, options) {
                 return response;
             if (client.isSnooze(push.errors[0]))
                 return await snoozed(push, push.errors[0].seconds);
-            const cause = await describeBriefly(push.errors[0]);
+            const cause = await describeBriefly(push.errors[0], route);
             const { afterSeconds, acknowledge, experimental_handoff: handoff } = Object(push.directive);
             const final = client.isFinal(push.errors[0]);
             if (!response.ok || (afterSeconds >= 0 && !acknowledge && !handoff)) {

@@ -37,10 +37,14 @@ function receivedDetails({ headers, body }, found) {
 // Describes a pushed route's error. The text is shorter than a worker's, and the code is usually bundled.
 /** What Tercet records of the header Tercet-Error. */
 const ERROR_BYTES_MAX = 200;
-/** Returns an error's message, its root cause and the application's first stack frame. A long part leaves room for the others. */
-async function describeBriefly(error) {
+/**
+ * Returns an error's message, its root cause and the application's first stack frame. A long part leaves room for the others.
+ * The errors of `fetch` have no frames at all, so the stack of `route` stands in.
+ */
+async function describeBriefly(error, route) {
     const root = rootCause(error);
-    const frame = (await applicationFrame(error)) || (await applicationFrame(root));
+    const frameless = error instanceof Error && !/^\s+at /m.test(error.stack ?? "");
+    const frame = (await applicationFrame(error)) || (await applicationFrame(root)) || (frameless ? await applicationFrame(route) : "");
     const place = frame && ` (at ${frame.length > 60 ? "…" : ""}${frame.slice(-60)})`;
     const message = summarize(error);
     const room = ERROR_BYTES_MAX - Buffer.byteLength(place);
@@ -389,6 +393,7 @@ class ReportingTransport extends JsonTransport {
 function pushHandler(handler, options) {
     let sdk;
     let lastSucceeded = false;
+    const route = new Error(); // its stack has the line that creates the route
     return async (headers, body, closed) => {
         if (!body)
             return failure(413, "the request is too large");
@@ -415,7 +420,7 @@ function pushHandler(handler, options) {
                 return response;
             if (isSnooze(push.errors[0]))
                 return await snoozed(push, push.errors[0].seconds);
-            const cause = await describeBriefly(push.errors[0]);
+            const cause = await describeBriefly(push.errors[0], route);
             const { afterSeconds, acknowledge, experimental_handoff: handoff } = Object(push.directive);
             const final = isFinal(push.errors[0]);
             if (!response.ok || (afterSeconds >= 0 && !acknowledge && !handoff)) {
