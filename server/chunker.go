@@ -1,7 +1,9 @@
 package server
 
 import (
+	"math"
 	"net/http"
+	"strings"
 
 	"tercet.dev/tercet/server/internal/httpconn"
 )
@@ -10,12 +12,15 @@ import (
 // and the next read together exceed sdkBuffer. A sender cannot choose where reads end, so it has to
 // keep the next one short:
 //
-//   - Node.js 20 joins HTTP chunks until it has 16 KiB, so chunks of chunkMax suffice.
-//   - Later versions join all chunks of one socket read, which has up to 64 KiB. One-byte chunks after
+//   - Node.js 26 passes on each HTTP chunk by itself, so chunks of chunkMax suffice.
+//   - Earlier versions can join all chunks of one socket read, which has up to 64 KiB. One-byte chunks after
 //     the headers take up as much of that read with their framing as the headers are long.
 const (
 	sdkBuffer = 64 << 10
 	chunkMax  = 16 << 10
+	// oldSDKChunkMax is the limit for @vercel/queue 0.1, whose parser also fails within a body: if a read is shorter than a delimiter
+	// or ends in what may begin one, and those bytes and the next read together exceed 8 KiB.
+	oldSDKChunkMax = 8000
 	// byteChunkFraming is the framing of a one-byte chunk: its size and two line ends.
 	byteChunkFraming = 5
 	// byteChunksAfter is the distance from the headers to the one-byte chunks. The parser of
@@ -32,7 +37,9 @@ type chunker struct {
 	r *http.Request
 
 	written int
-	// smallUntil is the offset up to which chunks have at most chunkMax bytes.
+	// sizeMax is the size of a small chunk.
+	sizeMax int
+	// smallUntil is the offset up to which chunks have at most sizeMax bytes.
 	smallUntil int
 	// bytewise lists the ranges to send in one-byte chunks, ordered by their start.
 	bytewise []byteRange
@@ -43,12 +50,17 @@ type byteRange struct{ from, to int }
 // protect announces a part's headers, at [from, to) of the bytes that are not yet written.
 func (c *chunker) protect(from, to int) {
 	end := c.written + to
-	if end <= firstPacket || c.r.ProtoMajor != 1 || c.r.ProtoMinor == 0 {
+	old := strings.HasPrefix(c.r.UserAgent(), "@vercel/queue/0.1.")
+	if end <= firstPacket && !old || c.r.ProtoMajor != 1 || c.r.ProtoMinor == 0 {
 		return
 	}
-	c.smallUntil = end + sdkBuffer
-	start := end + byteChunksAfter
-	c.bytewise = append(c.bytewise, byteRange{start, start + (to-from)/byteChunkFraming + 1})
+	c.smallUntil, c.sizeMax = end+sdkBuffer, chunkMax
+	if old {
+		c.smallUntil, c.sizeMax = math.MaxInt, oldSDKChunkMax
+	}
+	if start := end + byteChunksAfter; end > firstPacket {
+		c.bytewise = append(c.bytewise, byteRange{start, start + (to-from)/byteChunkFraming + 1})
+	}
 }
 
 // Write implements io.Writer.
@@ -69,7 +81,7 @@ func (c *chunker) writeSmall(p []byte) error {
 		for len(c.bytewise) > 0 && c.bytewise[0].to <= c.written {
 			c.bytewise = c.bytewise[1:]
 		}
-		n := min(len(p), chunkMax)
+		n := min(len(p), c.sizeMax)
 		if len(c.bytewise) > 0 {
 			n = min(n, max(c.bytewise[0].from-c.written, 1))
 		}

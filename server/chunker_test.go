@@ -51,6 +51,29 @@ func TestNoReadAfterPartHeadersOverflowsTheSDK(t *testing.T) {
 	}
 }
 
+// Node.js 26 passes on each HTTP chunk by itself. The parser of @vercel/queue 0.1 adds it to less than a delimiter, and has 8 KiB.
+func TestNoChunkOverflowsTheOldestSDK(t *testing.T) {
+	t.Parallel()
+	_, base := start(t, Options{Backend: newNode(t)})
+	for _, size := range mixedSizes {
+		sendMessage(t, base, "t", bytes.Repeat([]byte("x"), size))
+	}
+	conn, err := net.Dial("tcp", strings.TrimPrefix(base, "http://"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	fmt.Fprintf(conn, "POST /api/v3/topic/t/consumer/g HTTP/1.1\r\nHost: %s\r\nContent-Length: 0\r\nAccept: multipart/mixed\r\n"+
+		"Vqs-Max-Messages: 10\r\nUser-Agent: @vercel/queue/0.1.1\r\n\r\n", conn.RemoteAddr())
+	body, positions := readChunks(t, conn)
+	room := 8<<10 - len("\r\n") - bytes.IndexByte(body, '\r')
+	for i := range len(positions) - room {
+		if positions[i+room]-positions[i] == room {
+			t.Fatalf("the chunk with byte %d has more than %d bytes", i, room)
+		}
+	}
+}
+
 // readChunks returns a chunked response's body, and the position of each of its bytes on the wire.
 func readChunks(t *testing.T, conn io.Reader) (body []byte, positions []int) {
 	t.Helper()
