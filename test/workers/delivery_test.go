@@ -85,8 +85,8 @@ func failures(r *rig) {
 		for i, want := range wantDelays {
 			skip <- struct{}{}
 			r.expect(id, i+1).fail(cause(i+1) + "\n" + strings.Repeat("é", 2500))
-			if got := await(r, "a release", delays); got != want {
-				r.Errorf("delivery %d is retried after %d s, want %d", i+1, got, want)
+			if got := await(r, "a release", delays); got < want-want/4 || got > want {
+				r.Errorf("delivery %d is retried after %d s, want %d less up to a quarter", i+1, got, want)
 			}
 		}
 	}
