@@ -87,7 +87,7 @@ func TestJavaClient(t *testing.T) {
 	url, document := startNode(t)
 	run := workIn(t, document)
 	const plugin = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0"
-	run("mvn", "-B", "-q", plugin+":copy", "-Dartifact=org.openapitools:openapi-generator-cli:7.29.0", "-DoutputDirectory=.", "-Dmdep.stripVersion")
+	run("mvn", "-B", "-q", plugin+":copy", "-Dartifact=org.openapitools:openapi-generator-cli:7.27.0", "-DoutputDirectory=.", "-Dmdep.stripVersion")
 	run("java", "-XX:TieredStopAtLevel=1", "-jar", "openapi-generator-cli.jar", "generate", "-g", "java", "-i", "openapi.json",
 		"-p", "useSingleRequestParameter=true")
 	run("mvn", "-B", "-q", plugin+":copy-dependencies", "-DincludeScope=compile", "-DoutputDirectory=lib")
