@@ -11,7 +11,7 @@ import (
 
 const (
 	// workers is the number of keys in flight. Their commands share pipelines.
-	workers   = 256
+	workers   = 512
 	scanCount = 1000
 )
 
