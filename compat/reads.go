@@ -79,6 +79,7 @@ func (r *readRun) answerLast() {
 	interrupted := *current
 	for r.next < len(r.commands) && !closed(c.replies.Done()) {
 		from := r.next
+		c.replies.AwaitClient()
 		r.readLocally(runReplyBytes)
 		*current = replies.Command{}
 		for _, d := range r.described[from:r.next] {

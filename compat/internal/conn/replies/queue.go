@@ -371,6 +371,14 @@ func (q *Queue) AwaitLarge() {
 	q.awaitClientLocked(func() bool { return q.large > memory.LargeBytes && len(q.out.B)+q.writing > memory.LargeBytes })
 }
 
+// AwaitClient waits until the client has at most memory.LargeBytes left to read, since reads can produce replies faster than any client takes
+// them. The write timeout bounds the wait.
+func (q *Queue) AwaitClient() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.awaitClientLocked(func() bool { return len(q.out.B)+q.writing > memory.LargeBytes })
+}
+
 func (q *Queue) waitLocked() {
 	q.waiting = true
 	q.changed.Wait()
