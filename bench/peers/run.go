@@ -377,7 +377,9 @@ func (r *runner) measure(ctx context.Context, l line, who contender) (m measurem
 		return m, err
 	}
 	w.Topic = r.newName()
-	err = r.guarded(ctx, who.System, w, func(ctx context.Context, c cluster) (err error) {
+	whole := w
+	whole.Messages += l.Waiting
+	err = r.guarded(ctx, who.System, whole, func(ctx context.Context, c cluster) (err error) {
 		pids := r.volumes[who.System].withServers(c.pids())
 		run := func(hooks bench.Hooks) (*bench.Result, error) { return c.run(ctx, w, who.Way, hooks) }
 		switch {

@@ -127,6 +127,9 @@ func (s *stringBuffer) eachWord(from, to int, skipZeros bool, visit func(offset 
 	const all = ^uint64(0)
 	for at := from &^ 63; at < to; {
 		c, next := s.chunk(at/chunkBits), (at/chunkBits+1)*chunkBits
+		if skipZeros && bytes.Equal(c, allZeros[:min(len(c), chunkBytes)]) {
+			c = nil
+		}
 		for end := min(to, next); at < end; at += 64 {
 			rest := c[min(at%chunkBits/8, len(c)):]
 			if len(rest) < 8 {
@@ -263,4 +266,4 @@ func combineBits(op string, a, b []byte) []byte {
 	return append(a, b[n:]...)
 }
 
-var allOnes = bytes.Repeat([]byte{0xff}, chunkBytes)
+var allZeros, allOnes = make([]byte, chunkBytes), bytes.Repeat([]byte{0xff}, chunkBytes)
