@@ -39,15 +39,16 @@ const (
 // Callers that just got a response usually send their next command at once. If the last entry in flight had at least lingerOpsMin commands,
 // the next entry therefore waits for three quarters of those callers, for up to twice that entry's latency and at most lingerMax. If they
 // do not return, the wait is skipped for a growing number of entries, up to lingerBackoffMax. On a slow disk (see pace), it waits longer and
-// for nearly all of them.
+// for nearly all of them. It waits for all of up to lingerPublishersMax publishers, since one that is left behind needs a commit of its own.
 //
 // Two or three publishes often share an entry by chance, and waiting for more would only delay the next. Consumers work in a loop of receive
 // and acknowledge, so lingerConsumersMin of their commands are enough. Woken long polls do not count, since their consumers have no backlog.
 const (
-	lingerOpsMin       = 4
-	lingerConsumersMin = 2
-	lingerMax          = 5 * time.Millisecond
-	lingerBackoffMax   = 63
+	lingerOpsMin        = 4
+	lingerPublishersMax = 32
+	lingerConsumersMin  = 2
+	lingerMax           = 5 * time.Millisecond
+	lingerBackoffMax    = 63
 )
 
 // gatherRounds is the maximum number of times that the batcher yields to other goroutines, so that they can add commands, before it builds
@@ -276,6 +277,7 @@ func (c *batcher) startLingerLocked(b *Batch) {
 		} else if c.consumerLoop {
 			callers = max(callers, min(len(b.ops), lingerOpsMin)) // one of a few that is left behind would cost an entry of its own
 		}
+		callers = max(callers, min(countWith(b.ops, trait.Appends), lingerPublishersMax))
 		c.lingerOps = len(c.queue) - c.head + c.pops.Pending() + callers
 		c.lingerUntil = now.Add(min(2*now.Sub(b.since), c.pace.lingerMax()) + c.pace.replyDelay(b))
 	}
@@ -547,16 +549,16 @@ func (c *batcher) gatherLocked(hasWoken bool) []*command.Op {
 	}
 	if len(ops) > 0 || hasWoken {
 		c.idle = false
-		c.last, c.consumerLoop = len(ops), consumerCommands(ops) >= lingerConsumersMin
+		c.last, c.consumerLoop = len(ops), countWith(ops, trait.ConsumerLoop) >= lingerConsumersMin
 		ops = c.fence.Mark(ops)
 	}
 	return ops
 }
 
-// consumerCommands counts the receives and acknowledgements in ops.
-func consumerCommands(ops []*command.Op) (n int) {
+// countWith counts the commands in ops that have a trait.
+func countWith(ops []*command.Op, t trait.Set) (n int) {
 	for _, o := range ops {
-		if o.Is(trait.ConsumerLoop) {
+		if o.Is(t) {
 			n++
 		}
 	}
