@@ -195,8 +195,8 @@ func TestBatcherBeside(t *testing.T) {
 	c.expect("half of what an entry holds", 1)
 }
 
-// Callers that were just answered are waited for when nothing is in flight: three quarters of them, beside what waits, but not
-// for ever, and not the next time when they stayed away.
+// Callers that were just answered are waited for when nothing is in flight: all of a few publishers and three quarters of many, beside
+// what waits, but not for ever, and not the next time when they stayed away.
 func TestBatcherLinger(t *testing.T) {
 	c := newFedBatcher(t)
 	late := func() { // the wait is over
@@ -211,10 +211,10 @@ func TestBatcherLinger(t *testing.T) {
 	c.take(first)
 	c.lingerUntil = time.Now().Add(time.Hour)
 	c.expect("before anybody is back", 0)
-	c.bring(5, 10)
-	c.expect("with five of eight", 0)
+	c.bring(7, 10)
+	c.expect("with seven of eight", 0)
 	c.bring(1, 10)
-	second := c.expect("with six of eight", 9)
+	second := c.expect("with all eight", 11)
 
 	c.take(second)
 	c.bring(1, 10)
@@ -226,6 +226,15 @@ func TestBatcherLinger(t *testing.T) {
 	c.take(third)
 	c.bring(1, 10)
 	c.expect("after a wait in vain", 1)
+
+	c = newFedBatcher(t)
+	c.bring(80, 10)
+	c.take(c.expect("many", 80))
+	c.lingerUntil = time.Now().Add(time.Hour)
+	c.bring(59, 10)
+	c.expect("with 59 of 80", 0)
+	c.bring(1, 10)
+	c.expect("with 60 of 80", 60)
 
 	// The longer it is in vain, the longer it is left.
 	c = newFedBatcher(t)
