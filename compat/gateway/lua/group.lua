@@ -54,8 +54,8 @@ local function grant(id, pairs, h, visibility)
   local n = #new.held
   local deadline = h.expires > 0 and math.min(now + visibility, h.expires) or now + visibility
   new.held[n + 1], new.held[n + 2] = id, packed(h)
-  new.leases[n + 1], new.leases[n + 2] = deadline, id
-  new.nexts[n + 1], new.nexts[n + 2] = math.max(deadline, backoff(h)), id
+  new.leases[n + 1], new.leases[n + 2] = number(deadline), id
+  new.nexts[n + 1], new.nexts[n + 2] = number(math.max(deadline, backoff(h))), id
   return { id, number(h.count), number(now), number(now + visibility), pairs }
 end
 
