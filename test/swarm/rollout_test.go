@@ -53,17 +53,21 @@ func (a *app) deploy(x args) {
 	maps.Copy(own, at["entry"])
 	maps.Copy(own, at["trigger"])
 	groupFields, groupNumbers := chosen(settings.Groups, at["groups"])
-	for _, g := range a.groups {
-		for _, name := range g.applied { // a manifest that lacks it resets it
-			g.configure(map[string]uint64{name: 0}, harness.Unknown)
-		}
-	}
-	lists := map[string][]object{}
-	for name := range strings.SplitSeq(cmp.Or(x["groups"], "a"), ",") {
+	names := strings.Split(cmp.Or(x["groups"], "a"), ",")
+	for _, name := range names {
 		if len(at["api"]) > 0 {
 			at["api"]["group"] = name
 			a.configureGroup(at["api"])
 		}
+	}
+	// A manifest resets what an earlier one had set, also if the API has just given it the same value.
+	for _, g := range a.groups {
+		for _, name := range g.applied {
+			g.configure(map[string]uint64{name: 0}, harness.Unknown)
+		}
+	}
+	lists := map[string][]object{}
+	for _, name := range names {
 		if len(groupFields) > 0 {
 			groupFields["topic"], groupFields["name"] = a.topic, name
 			lists["groups"] = append(lists["groups"], maps.Clone(groupFields))
