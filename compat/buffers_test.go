@@ -6,6 +6,8 @@ import (
 	"net"
 	"strings"
 	"testing"
+
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 // Connections share reply buffers, so a buffer must not be reused while its reply is still being written.
@@ -34,5 +36,37 @@ func TestLargeRepliesStayIntact(t *testing.T) {
 	}
 	if slow.reply() != a {
 		t.Error("the slow client's reply is damaged")
+	}
+}
+
+// The client writes its whole pipeline first, whose replies are over twice its limit. The last command exceeds the
+// sockets' buffers, so the write returns only when the server has run the others, or waits.
+func TestPipelinedRepliesWaitForTheClient(t *testing.T) {
+	const size, times = 200_000, 200
+	_, addr := start(t, Options{Backend: nodetest.Start(t, 1)[0], Limits: Limits{OutputBytes: 16 << 20}})
+	value, filler := strings.Repeat("v", size), strings.Repeat("f", 24<<20)
+	setup := dial(t, addr)
+	setup.do("SET", "s", value)
+	setup.do("XADD", "x", "1-0", "f", value)
+	setup.want("XGROUP CREATE x g 0", "+OK")
+	setup.do("XREADGROUP", "GROUP", "g", "c", "STREAMS", "x", ">")
+	for _, commands := range [][]string{
+		{"GET s"}, {"XRANGE x - +"}, {"XREAD BLOCK 0 STREAMS x 0"}, {"XREADGROUP GROUP g c STREAMS x 0"}, {"GETEX s PERSIST"},
+		{"INCR n", "GET s"}, {"MULTI", "INCR n", "GET s", "EXEC"}, {"MULTI", "GET s", "EXEC"}, {`EVAL "return redis.call('GET', 's')" 0`},
+	} {
+		t.Run(strings.Join(commands, ","), func(t *testing.T) {
+			c := dial(t, addr)
+			c.raw(strings.Repeat(strings.Join(commands, "\r\n")+"\r\n", times))
+			c.send("STRLEN", filler)
+			for range times {
+				last := ""
+				for range commands {
+					last = c.reply()
+				}
+				if !strings.HasSuffix(last, value) {
+					t.Fatalf("a reply is %s", short(last))
+				}
+			}
+		})
 	}
 }

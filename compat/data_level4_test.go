@@ -3,8 +3,6 @@ package compat
 import (
 	"strings"
 	"testing"
-
-	"tercet.dev/tercet/raft/nodetest"
 )
 
 // Expired fields are reclaimed without further commands, whether a log entry or a script's rows have set the expiry.
@@ -37,18 +35,5 @@ func TestPipelinedReadsOfAStringWithGaps(t *testing.T) {
 	got := c.together("STRLEN s", "GET s", "PING", "MGET s s", "GET s")
 	for i, want := range []string{":200001", value, "+PONG", "*2|" + value + "|" + value, value} {
 		c.wantLarge("a reply", got[i], want)
-	}
-}
-
-// The client writes its whole pipeline first, whose replies are several times its limit.
-func TestPipelinedReadsWaitForTheClient(t *testing.T) {
-	s, addr := start(t, Options{Backend: nodetest.Start(t, 1)[0], Limits: Limits{OutputBytes: 16 << 20}})
-	c := dial(t, addr)
-	c.want("SETRANGE s 999999 a", ":1000000")
-	conn := c.connOf(s)
-	c.raw(strings.Repeat("GET s\r\n", 100))
-	waitFor(t, "the reads to wait", func() bool { return conn.replies.Status().Waiting })
-	for range 100 {
-		c.wantLarge("GET", c.reply(), "$1000000|"+strings.Repeat("\x00", 999999)+"a")
 	}
 }

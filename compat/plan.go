@@ -172,6 +172,10 @@ func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation.Op, stal
 // executeSingle runs an operation that is in no batch. Blocking commands get a copy of op, so that the
 // others can leave it on the stack.
 func (c *conn) executeSingle(spec *command.Spec, args [][]byte, op *operation.Op, step pipeline.Step, stale bool) {
+	room := c.replyRoom(op)
+	if room > 0 || blocks(op) {
+		c.replies.AwaitClient()
+	}
 	if op.Paged {
 		delivery.AllowRest(op.Command)
 	}
@@ -205,8 +209,8 @@ func (c *conn) executeSingle(spec *command.Spec, args [][]byte, op *operation.Op
 		c.formatDelivery(op, &reply.Result, err)
 		c.replies.Emit()
 	case op.Command.Kind().Is(trait.Delivers):
-		c.deliveries.Submit(op, c.replyRoom(op), c.link.Tag())
+		c.deliveries.Submit(op, room, c.link.Tag())
 	default:
-		c.submit(op.Encode(), op.Format, nil, c.replyRoom(op), nil)
+		c.submit(op.Encode(), op.Format, nil, room, nil)
 	}
 }

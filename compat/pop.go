@@ -85,7 +85,6 @@ func (c *conn) pop(op *operation.Op) {
 	} else {
 		timeout = c.link.Left(timeout)
 	}
-	c.replies.AwaitLarge()
 	call.Args = cloneArgs(call.Args) // copy the arguments: reading ahead moves the buffer that they refer to
 	for until := time.Now().Add(timeout); c.tryPop(op.Call, call, timeout) == reconfigured; {
 		if timeout < forever {

@@ -39,7 +39,7 @@ const readAttempts = 8
 
 // readWhole runs a query of any size, and loads its large entries.
 func (c *conn) readWhole(q *proto.Query, ask func(proto.Query) (proto.Answer, error)) (proto.Answer, error) {
-	c.replies.AwaitLarge()
+	c.replies.AwaitClient()
 	for range readAttempts {
 		a, err := pager{c.memory, c.replies.Held(), ask}.read(*q)
 		entries := render.Unloaded(a.InParts())

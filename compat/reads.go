@@ -105,6 +105,7 @@ func (r *readRun) answerLast() {
 func (r *readRun) answerAtomically(commands []queued) bool {
 	c := r.c
 	defer r.reset()
+	c.replies.AwaitClient()
 	for _, q := range commands {
 		r.append(q.spec, q.args, replies.Command{Stats: c.s.stats.Of(q.spec)})
 	}

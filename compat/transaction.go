@@ -258,6 +258,9 @@ func (c *conn) execLogged(t *transaction, watches []proto.Watch, refused map[int
 		c.formatExec(&c.w, parts, nil)
 		return
 	}
+	if room > 0 {
+		c.replies.AwaitClient()
+	}
 	format := func(w *resp.Buffer, r *proto.Result, _ *proto.Answer) {
 		switch {
 		case r.Code == errs.KeyChanged:

@@ -143,7 +143,6 @@ type builder struct {
 func (b *builder) build(cmd proto.Command, r *proto.Result) (unknown error) {
 	pause.Point("payloads: build reply")
 	began := time.Now()
-	b.Replies.AwaitLarge()
 	read, isRead := cmd.(*proto.StreamReadGroup)
 	whole, err := b.load(cmd, r)
 	if err := cmp.Or(err, b.delivery.Unsettled, b.connected()); err != nil {

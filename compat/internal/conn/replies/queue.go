@@ -363,19 +363,12 @@ func (q *Queue) noteLargeLocked(reply int) {
 	}
 }
 
-// AwaitLarge waits until the client has read its large replies, so that the node holds only one at a time for it. The write timeout bounds
-// the wait.
-func (q *Queue) AwaitLarge() {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.awaitClientLocked(func() bool { return q.large > memory.LargeBytes && len(q.out.B)+q.writing > memory.LargeBytes })
-}
-
-// AwaitClient waits until the client has at most memory.LargeBytes left to read, since reads can produce replies faster than any client takes
-// them. The write timeout bounds the wait.
+// AwaitClient waits until the client has at most memory.LargeBytes left to read. It precedes each command whose reply has stored values,
+// since those can be produced faster than any client takes them. The write timeout bounds the wait.
 func (q *Queue) AwaitClient() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	q.drainLocked()
 	q.awaitClientLocked(func() bool { return len(q.out.B)+q.writing > memory.LargeBytes })
 }
 
