@@ -180,6 +180,22 @@ func TestTopicWithoutAGroupCountsItsLosses(t *testing.T) {
 	}
 }
 
+// The largest group's dead letters are too young to be removed.
+func TestSmallGroupDoesNotShedForALargerOne(t *testing.T) {
+	l := openBacklog(t, feature.Level10, Options{}, proto.GroupSettings{})
+	small := copiesOf(3, proto.NewMessage{RetentionDefault: true, Body: largeBody(2000, 1)})
+	small.Topic = "small"
+	l.apply(&proto.GroupSet{Topic: "small", Group: "g", Create: true}, small)
+	l.elapse(oneDay)
+	l.apply(copiesOf(1000, small.Messages[0]))
+	l.elapse(oneDay + time.Second)
+	room := l.info().ParkedUndeliveredBytes / 2
+	want(t, "removed at once", l.do(&proto.Shed{Room: room}).Count, 0)
+	l.elapse(time.Minute)
+	want(t, "removed later", l.do(&proto.Shed{Room: room}).Count, 503)
+	want(t, "lost by the large group", l.info().Lost.Total(), 503)
+}
+
 func TestLargestGroupShedsItsUndeliveredDeadLetters(t *testing.T) {
 	l := openBacklog(t, feature.Level10, Options{residentSlots: -1, packBytes: 8 << 20}, proto.GroupSettings{})
 	var own proto.GroupSettings

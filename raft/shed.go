@@ -15,6 +15,8 @@ const (
 	shedTimeout = 5 * time.Second
 	// shortageMin is how long space must be short before dead letters give way. Another program may fill a disk for a moment.
 	shortageMin = 30 * time.Second
+	// Dead letters may take this fraction of the reserve even on a full disk. So few have not filled it, and would free nothing.
+	reserveShare = 16
 )
 
 // shed has the leader remove dead letters that were never delivered, while they exceed their shared limit or the space that the
@@ -47,7 +49,7 @@ func (n *Node) diskRoom() uint64 {
 	for _, id := range n.replica.Storing() {
 		// Both numbers are 0 if the node cannot read its free space.
 		if c, at := n.directory.Get(id); n.now().Sub(at) <= diskStatusAgeMax && c.Free+c.Reserve > 0 {
-			room = min(room, max(c.Free-c.Reserve, 0))
+			room = min(room, max(c.Free-c.Reserve, c.Reserve/reserveShare))
 		}
 	}
 	return uint64(room)

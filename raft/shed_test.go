@@ -34,20 +34,23 @@ func TestUndeliveredDeadLettersGiveWayOnAFillingDisk(t *testing.T) {
 	if g := group(); g.ParkedUndelivered != letters {
 		t.Fatalf("before the disk fills: %+v", g)
 	}
-	const room = letters * size / 2
 	capacity := int64(1 << 30)
 	m.logs[filling].SetCapacity(capacity)
-	c.eventually("dead letters to be shed", func() bool {
-		// The disk shrinks by what checkpoints free meanwhile.
-		free, reserved := c.node(filling).space()
-		capacity -= free - reserved - room
-		m.logs[filling].SetCapacity(capacity)
-		return group().ParkedUndeliveredBytes <= room
-	})
-	if g := group(); g.Parked == 0 || g.Lost.Total() != uint64(letters-g.Parked) {
-		t.Errorf("%d are left, and %d counted as lost", g.Parked, g.Lost.Total())
+	fill := func(room int64, kept uint64) {
+		c.eventually("dead letters to be shed", func() bool {
+			// The disk shrinks by what checkpoints free meanwhile.
+			free, reserved := c.node(filling).space()
+			capacity -= free - reserved - room
+			m.logs[filling].SetCapacity(capacity)
+			return group().ParkedUndeliveredBytes <= kept
+		})
+		if g := group(); g.Parked == 0 || g.Lost.Total() != uint64(letters-g.Parked) {
+			t.Errorf("with %d bytes of room, %d are left and %d counted as lost", room, g.Parked, g.Lost.Total())
+		}
 	}
+	fill(letters*size/2, letters*size/2)
 	must(t, via, Proposal{Command: publishCommand("other", "x")})
+	fill(-size, letters*size/4)
 	c.agree()
 }
 

@@ -58,7 +58,10 @@ func (gs *Set) Shed(room uint64) (n int) {
 	expired := gs.Store.Stamp.Cluster - leadMax - earlySpan
 	left := shedChunksMax
 	for _, g := range groups {
-		keep := g.parkedBytes - min(excess, g.parkedBytes)
+		// What a group cannot give up yet is not taken from the next.
+		share := min(excess, g.parkedBytes)
+		keep := g.parkedBytes - share
+		excess -= share
 		spared := func(_ uint64, l *Lease) bool { return !l.unsent() || l.deadline > expired || g.parkedBytes <= keep }
 		for c := range g.ChunksIn(0, order.Endless) {
 			if left == 0 || g.parkedBytes <= keep || g.CleaningUp() {
@@ -69,7 +72,7 @@ func (gs *Set) Shed(room uint64) (n int) {
 			}
 			before := g.parkedBytes
 			if removed := g.RemoveAll(Removal{from: c.Base, To: g.EndOf(c), except: spared, Lost: proto.LostExpired}); removed > 0 {
-				n, left, excess = n+removed, left-1, excess-min(excess, before-g.parkedBytes)
+				n, left = n+removed, left-1
 				g.RaiseVersion()
 				gs.Store.DirtyBytes.Add(int64(before - g.parkedBytes)) // a checkpoint frees the space
 			}
