@@ -1,6 +1,9 @@
 package server
 
 import (
+	"cmp"
+
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -17,11 +20,12 @@ type longTimes struct {
 }
 
 // check returns an error if the message's retention or delay needs a raised limit that the topic does
-// not have.
+// not have. It may set the message's retention: see outlastDelay.
 func (l *longTimes) check(m *proto.NewMessage) *errs.Error {
 	if l.x.regional.deferring() {
 		return nil // the home region checks the message when it arrives there
 	}
+	l.outlastDelay(m)
 	var header string
 	var least int64
 	switch {
@@ -37,6 +41,20 @@ func (l *longTimes) check(m *proto.NewMessage) *errs.Error {
 	}
 	return errs.New(errs.InvalidHeader, "%s must be a whole number from %d to %d in this topic", header, least, retentionMax).
 		WithHint("for up to 366 days, raise the topic's retentionMaxSeconds")
+}
+
+// outlastDelay makes the default retention count from the end of a delay that would use it up, in a topic with a
+// raised limit. From level 10 the engine does that for every delay.
+func (l *longTimes) outlastDelay(m *proto.NewMessage) {
+	if !m.RetentionDefault || m.Delay < limits.RetentionDefault || l.x.Cluster == nil || l.x.Cluster.FeatureLevel() >= feature.Level10 {
+		return
+	}
+	if l.topic == nil && m.Delay < l.x.topicSettings().RetentionDefault || !l.raised() {
+		return
+	}
+	if retention := cmp.Or(l.topic.RetentionDefault, limits.RetentionDefault); m.Delay >= retention && m.Delay < l.topic.RetentionMax {
+		m.Retention, m.RetentionDefault = min(m.Delay+retention, l.topic.RetentionMax, limits.RaisedRetentionMax), false
+	}
 }
 
 // raised reports whether the topic's limit is raised. It asks the leader before it reports false,

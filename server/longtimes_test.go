@@ -2,11 +2,15 @@ package server
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"strconv"
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server/wire"
 )
@@ -133,4 +137,30 @@ func TestRaisedTopicNeedsNoExtraOptionForLongTimes(t *testing.T) {
 	receiveAfter(110*time.Minute, 204)
 	receiveAfter(10*time.Minute, 200)
 	receiveAfter(22*time.Hour, 204)
+}
+
+// retentionSpy reports the retention that each publish proposes.
+type retentionSpy struct {
+	atLevel
+	retentions chan time.Duration
+}
+
+func (s retentionSpy) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
+	command, _ := proto.DecodeCommand(p.Command)
+	if publish, ok := command.(*proto.Publish); ok {
+		s.retentions <- publish.Messages[0].Retention
+	}
+	return s.Node.Propose(ctx, p)
+}
+
+// Before finalizing, the engine would keep the message for only an hour after it is due.
+func TestLongDelayKeepsItsRetentionBeforeFinalizing(t *testing.T) {
+	t.Parallel()
+	spy := retentionSpy{atLevel{newNode(t), feature.Level9}, make(chan time.Duration, 1)}
+	_, base := start(t, Options{Backend: spy})
+	manager{t, base}.do(200, "PUT", "/v1/topics/t", `{"retentionMaxSeconds":31622400}`, nil)
+	sendMessage(t, base, "t", []byte("later"), wire.HeaderDelay, inDays(30))
+	if got := <-spy.retentions; got != 31*oneDay {
+		t.Errorf("the retention is %v", got)
+	}
 }
