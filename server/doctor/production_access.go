@@ -14,7 +14,7 @@ func unauthenticated(port string) selector {
 
 func checkPeerTLS(f *Facts, report report) string {
 	f.require(report, unauthenticated("peer"), positive, "the peer port of %s has no TLS",
-		"start the nodes with --peer-token or --peer-tls-cert; see docs/operating.md#tls-between-nodes")
+		"start the nodes with --peer-token or --peer-tls-cert; see docs/security.md#tls-between-nodes")
 	f.require(report, selector{name: "tercet_founding_token_present"}, positive, "the founding token is still on %s",
 		"delete every copy, since it can issue node certificates; if a flag or variable holds it, restart the node without that")
 	f.require(report, selector{name: "tercet_insecure"}, positive, "--insecure is set on %s", "restart the nodes without it")
