@@ -48,8 +48,8 @@ var (
 
 // run replaces the session's link until the session ends. It returns an error if the connector gives up.
 func (s *session) run() error {
-	for failures := 0; ; {
-		l, err := s.connect()
+	for failures, unanswered := 0, false; ; {
+		l, err := s.connect(unanswered)
 		if l == nil {
 			return err
 		}
@@ -57,7 +57,8 @@ func (s *session) run() error {
 		position := s.out.position
 		err = s.relay(l)
 		stop()
-		if ended := s.unlink(l, err); ended {
+		var ended bool
+		if unanswered, ended = s.unlink(l, err); ended {
 			return nil
 		}
 		if _, refused := errors.AsType[replyError](err); refused || errors.Is(err, errMemory) {
@@ -79,10 +80,11 @@ func (s *session) run() error {
 	}
 }
 
-// unlink closes a link after the error of relay, and reports whether the session ends with it.
-func (s *session) unlink(l *upstream, err error) (ended bool) {
+// unlink closes a link after the error of relay. It reports whether the link leaves commands unanswered, and whether
+// the session ends with it.
+func (s *session) unlink(l *upstream, err error) (unanswered, ended bool) {
 	s.mu.Lock()
-	unanswered := s.sent > 0
+	unanswered = s.sent > 0
 	s.link, s.sent = nil, 0
 	ended = s.pinned || s.ctx.Err() != nil || errors.Is(err, errDone) || s.finished && len(s.queue) == 0
 	s.mu.Unlock()
@@ -90,7 +92,7 @@ func (s *session) unlink(l *upstream, err error) (ended bool) {
 		l.reset()
 	}
 	l.close()
-	return ended
+	return unanswered, ended
 }
 
 func (s *session) idle() bool {
@@ -100,9 +102,17 @@ func (s *session) idle() bool {
 }
 
 // connect gives the session a link. It returns nil if the session has ended, with an error if the connector gives up.
-func (s *session) connect() (*upstream, error) {
-	for waiting := time.Now(); ; {
+//
+// A client that has left while a failure delayed its commands may have gone on over another connection, so they must not
+// run any more. If the last link has left some unanswered, the session still opens the next, which fences them.
+func (s *session) connect(unanswered bool) (*upstream, error) {
+	for waiting, delayed := time.Now(), unanswered; ; delayed = true {
 		l, err := s.open()
+		abandoned := delayed && s.clientLeft()
+		if abandoned && err == nil {
+			l.close()
+			return nil, nil
+		}
 		s.mu.Lock()
 		idle, ended := len(s.queue) == 0, s.finished && len(s.queue) == 0 || s.ctx.Err() != nil
 		if err == nil {
@@ -120,7 +130,7 @@ func (s *session) connect() (*upstream, error) {
 			return l, nil
 		case ended:
 			return nil, nil
-		case refused, !idle && time.Since(waiting) > s.c.opts.Patience:
+		case refused, abandoned && !unanswered, !idle && time.Since(waiting) > s.c.opts.Patience:
 			return nil, err
 		case idle:
 			waiting = time.Now()

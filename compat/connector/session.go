@@ -49,8 +49,8 @@ type session struct {
 	reserved int
 	// pinned is set once a pinning command has been sent. The session then only copies, until its link ends.
 	pinned bool
-	// finished is set once the client sends no more commands.
-	finished bool
+	// finished is set once the client sends no more commands, and left if that is because it has closed its side.
+	finished, left bool
 }
 
 // moveBytesMax is how much a session reads ahead while it has no link.
@@ -220,7 +220,7 @@ func (s *session) finish(err error) {
 		s.appendLocked(r)
 		s.resizeLocked(r.size())
 	}
-	s.finished = true
+	s.finished, s.left = true, errors.Is(err, io.EOF)
 	s.mu.Unlock()
 	s.send()
 }
