@@ -35,6 +35,10 @@ type Options struct {
 	// Patience is how long a command waits for any node to answer before its connection is closed. The default is
 	// 4.5 s, like the nodes' wait for a leader.
 	Patience time.Duration
+	// WriteTimeout is how long a client with a large backlog may leave its replies unread (default 60 s, as at a node).
+	WriteTimeout time.Duration
+	// BufferBytes bounds the commands and replies of all clients (default limits.ConnectorBufferBytesMax).
+	BufferBytes int64
 }
 
 // Connector serves clients. Its methods may be called from any goroutine.
@@ -76,6 +80,12 @@ func New(o Options) (*Connector, error) {
 	}
 	if o.Patience <= 0 {
 		o.Patience = 4500 * time.Millisecond
+	}
+	if o.WriteTimeout <= 0 {
+		o.WriteTimeout = time.Minute
+	}
+	if o.BufferBytes <= 0 {
+		o.BufferBytes = limits.ConnectorBufferBytesMax
 	}
 	c := &Connector{opts: o, log: o.Logger}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
@@ -135,7 +145,7 @@ func (c *Connector) reuse(id identity) {
 
 // reserve counts n more buffered bytes, and reports whether they fit. n may be negative.
 func (c *Connector) reserve(n int) bool {
-	if c.buffered.Add(int64(n)) > limits.ConnectorBufferBytesMax && n > 0 {
+	if c.buffered.Add(int64(n)) > c.opts.BufferBytes && n > 0 {
 		c.buffered.Add(int64(-n))
 		return false
 	}

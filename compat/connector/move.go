@@ -86,6 +86,7 @@ func (s *session) unlink(l *upstream, err error) (unanswered, ended bool) {
 	s.mu.Lock()
 	unanswered = s.sent > 0
 	s.link, s.sent = nil, 0
+	s.overflowed = s.overflowed || errors.Is(err, errMemory)
 	ended = s.pinned || s.ctx.Err() != nil || errors.Is(err, errDone) || s.finished && len(s.queue) == 0
 	s.mu.Unlock()
 	if unanswered {

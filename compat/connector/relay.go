@@ -3,11 +3,9 @@ package connector
 import (
 	"bytes"
 	"errors"
-	"net"
 	"os"
 	"time"
 
-	"tercet.dev/tercet/compat/internal/held"
 	"tercet.dev/tercet/compat/internal/link"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -197,51 +195,4 @@ func hasElements(reply []byte) bool {
 		return reply[1] != '-' && reply[1] != '0'
 	}
 	return false
-}
-
-// output writes replies to the client, and tells its held pops how far they have got.
-type output struct {
-	client net.Conn
-	holds  *held.Client
-	buf    []byte
-	// position counts the bytes that write has taken, and written those that have left.
-	position, written int64
-	err               error
-}
-
-func (o *output) write(reply []byte) {
-	if o.position += int64(len(reply)); len(o.buf)+len(reply) <= batchBytes {
-		o.buf = append(o.buf, reply...)
-		return
-	}
-	_ = o.flush() // the next one returns the error
-	o.send(reply)
-}
-
-func (o *output) flush() error {
-	if o.send(o.buf); cap(o.buf) > batchBytes/4 {
-		o.buf = nil
-	}
-	o.buf = o.buf[:0]
-	return o.err
-}
-
-func (o *output) send(b []byte) {
-	if len(b) > 1 && o.holds.WantsAck() {
-		o.put(b[:len(b)-1])
-		o.holds.AwaitSent()
-		b = b[len(b)-1:]
-	}
-	o.put(b)
-}
-
-func (o *output) put(b []byte) {
-	if len(b) == 0 || o.err != nil {
-		return
-	}
-	o.written += int64(len(b))
-	o.holds.Writing(o.written)
-	if _, o.err = o.client.Write(b); o.err == nil {
-		o.holds.Written(o.written)
-	}
 }

@@ -51,6 +51,8 @@ type session struct {
 	pinned bool
 	// finished is set once the client sends no more commands, and left if that is because it has closed its side.
 	finished, left bool
+	// overflowed is set once the connector's buffers have had no room for a command or a reply of the session.
+	overflowed bool
 }
 
 // moveBytesMax is how much a session reads ahead while it has no link.
@@ -61,7 +63,7 @@ func newSession(c *Connector, client net.Conn, id identity) *session {
 	s.linked.L = &s.mu
 	s.ctx, s.cancel = context.WithCancel(c.ctx)
 	s.holds = c.holder.NewClient(client, client, func(string) { s.cancel() })
-	s.out = output{client: client, holds: s.holds}
+	s.out = output{client: client, holds: s.holds, checkStall: s.checkStall}
 	return s
 }
 
@@ -221,6 +223,7 @@ func (s *session) finish(err error) {
 		s.resizeLocked(r.size())
 	}
 	s.finished, s.left = true, errors.Is(err, io.EOF)
+	s.overflowed = s.overflowed || errors.Is(err, resp.ErrMemory)
 	s.mu.Unlock()
 	s.send()
 }
