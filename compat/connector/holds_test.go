@@ -100,3 +100,30 @@ func TestOnlyWhoMayPopSettles(t *testing.T) {
 		}
 	}
 }
+
+// TestOnlyAFailedWriteReturnsPops: a worker may drop a job that it cannot record, but not for a lost heartbeat.
+func TestOnlyAFailedWriteReturnsPops(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		lines, replies []string
+		waiting        string
+	}{
+		"PUBLISH": {[]string{"PUBLISH heartbeat x"}, []string{unknown}, ":0"},
+		"write":   {[]string{"MULTI", "INCR n", "XLEN s", "EXEC"}, []string{"+OK", "+QUEUED", "+QUEUED", unknown}, ":1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorld(t, config{})
+			c, p := w.dial()
+			w.popUnseen(c, p)
+			c.send(append(test.lines, "PING last")...)
+			p.await(t, "last")
+			p.gate.fail()
+			c.expect(popped)
+			c.expect(append(test.replies, "$4|last")...)
+			c.want("PING", "+PONG")
+			testenv.Eventually(t, "the end of the hold", func() bool { return w.holders() == nil })
+			c.want("LLEN celery", test.waiting)
+		})
+	}
+}

@@ -141,7 +141,7 @@ func (s *session) takeReply(l *upstream, r *request, reply []byte) error {
 	if r.name == "client|setinfo" {
 		s.holds.SetLibrary(library)
 	}
-	if unavailable && r.pop == nil {
+	if unavailable && r.records {
 		s.holds.Overloaded() // a worker drops a job that it cannot record
 	}
 	if r.pop != nil {

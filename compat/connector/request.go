@@ -58,6 +58,8 @@ type request struct {
 	number uint64
 	// pops is set for a pop. fetches is set if the nodes hold it by default, and sidekiq is held.IsSidekiq.
 	pops, fetches, sidekiq bool
+	// records is set for a write of data other than a pop, with which a worker may record its job.
+	records bool
 
 	// sentAt is when the command was first sent, or zero. since is a log index that had been applied by then, and
 	// fenced is set if it has only been sent through exact links.
@@ -103,16 +105,17 @@ func (r *request) answer(text string) {
 // A classifier makes the requests of one connection.
 type classifier struct {
 	// queueing is set after MULTI. The others say which kinds of commands have followed it.
-	queueing, reads, writes, publishes, unlogged bool
+	queueing, reads, writes, publishes, unlogged, records bool
 }
 
 func (c *classifier) request(args [][]byte, raw []byte) *request {
-	r := &request{raw: codec.Clone(raw), kind: write} // an upstream may know a command that Tercet does not
+	r := &request{raw: codec.Clone(raw), kind: write, records: true} // an upstream may know a command that Tercet does not
 	if spec, _ := command.Find(args); spec != nil {
 		r.name, r.kind = spec.Name, kindOf(spec, args)
 		if row := kv.Lookup([]byte(spec.Name)); row != nil && row.Pops() && spec.Arguments(len(args)) && !c.queueing {
 			r.pops, r.fetches, r.sidekiq = true, held.ByDefault(row, args), held.IsSidekiq(args)
 		}
+		r.records = r.kind == write && !r.pops && !spec.Is(command.ReadOnly)
 	}
 	switch r.name {
 	case "quit":
@@ -120,7 +123,7 @@ func (c *classifier) request(args [][]byte, raw []byte) *request {
 	case "multi":
 		c.queueing = true
 	case "exec":
-		r.kind = c.transactionKind()
+		r.kind, r.records = c.transactionKind(), c.records
 		*c = classifier{}
 	case "discard", "reset":
 		*c = classifier{}
@@ -149,6 +152,7 @@ func kindOf(spec *command.Spec, args [][]byte) kind {
 
 // queue notes a command of a transaction, which has no effect before EXEC.
 func (c *classifier) queue(r *request) {
+	c.records = c.records || r.records
 	switch r.kind {
 	case read:
 		c.reads = true
