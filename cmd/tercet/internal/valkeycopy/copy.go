@@ -251,16 +251,16 @@ func (c *copier) reconcile(ctx context.Context, db *database, key string) error 
 			return err
 		}
 	}
-	return c.transfer(ctx, db, key)
+	return c.transfer(ctx, db, key, exists && c.Replace)
 }
 
 func (c *copier) copyKey(ctx context.Context, db *database, key string) error {
-	first := c.reconcile
-	if db.wasEmpty && !c.Replace { // transfer overwrites nothing
-		first = c.transfer
-	}
-	err := retry(ctx, func() error {
-		err := first(ctx, db, key)
+	err := retry(ctx, func() (err error) {
+		if db.wasEmpty {
+			err = c.transfer(ctx, db, key, false)
+		} else {
+			err = c.reconcile(ctx, db, key)
+		}
 		if errors.Is(err, errAppeared) {
 			err = c.reconcile(ctx, db, key)
 		}

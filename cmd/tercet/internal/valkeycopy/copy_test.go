@@ -46,8 +46,10 @@ func dial(t *testing.T, target gateway.Target) *server {
 
 var until = testenv.Eventually
 
-func startTercet(t *testing.T) *server {
-	port, err := compat.New(compat.Options{Backend: nodetest.Start(t, 1)[0], Logger: hclog.NewNullLogger(), Limits: compat.Limits{RequestTimeout: time.Minute}})
+func startTercet(t *testing.T) *server { return serveNode(t, nodetest.Start(t, 1)[0]) }
+
+func serveNode(t *testing.T, node compat.Backend) *server {
+	port, err := compat.New(compat.Options{Backend: node, Logger: hclog.NewNullLogger(), Limits: compat.Limits{RequestTimeout: time.Minute}})
 	if err != nil {
 		t.Fatal(err)
 	}

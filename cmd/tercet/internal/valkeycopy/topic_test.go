@@ -4,6 +4,12 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
+
+	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/raft/nodetest"
 )
 
 func TestDeleteFromAnEmptySourceNeedsForce(t *testing.T) {
@@ -59,5 +65,30 @@ func TestWhatOnlyTercetStoresIsKeptOrReported(t *testing.T) {
 	kept(Options{Replace: true})
 	if report := copyKeys(t, from, to, Options{Replace: true, Force: true}); !report.Equal || report.Discarded != 5 {
 		t.Errorf("with force: %+v", report)
+	}
+}
+
+// No Valkey command has used these topics, so RENAME cannot overwrite them.
+func TestForceReplacesAnHTTPTopic(t *testing.T) {
+	t.Parallel()
+	node := nodetest.Start(t, 1)[0]
+	from, to := startTercet(t), serveNode(t, node)
+	for _, topic := range []string{"text", "stream"} {
+		message := proto.NewMessage{ContentType: "text/plain", Retention: time.Hour, Body: []byte("m")}
+		publish := &proto.Publish{Topic: topic, Messages: []proto.NewMessage{message}}
+		reply, err := node.Propose(t.Context(), raft.Proposal{Command: publish.AppendTo(nil), Timeout: time.Minute})
+		if err != nil || reply.Code != errs.OK {
+			t.Fatal(reply.Code, err)
+		}
+	}
+	from.run("SET text v", "XADD stream 1-1 f v")
+	_, err := Run(t.Context(), Options{From: from.target, To: to.target, Replace: true})
+	if !strings.Contains(fmt.Sprint(err), "--force") || to.do("TYPE", "text") != "stream" {
+		t.Fatalf("without force: %v", err)
+	}
+	report := copyKeys(t, from, to, Options{Replace: true, Force: true})
+	expect(t, report, "copied 2, deleted 0, keys 2, missing 0, different 0, extra 0")
+	if report.Discarded != 2 {
+		t.Errorf("discarded %d topics", report.Discarded)
 	}
 }

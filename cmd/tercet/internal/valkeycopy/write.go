@@ -89,8 +89,8 @@ func (w *writer) flush(ctx context.Context) error {
 	return err
 }
 
-// transfer builds a copy of key under a temporary name, and renames it.
-func (c *copier) transfer(ctx context.Context, db *database, key string) error {
+// transfer builds a copy of key under a temporary name, and renames it. It overwrites only if told to.
+func (c *copier) transfer(ctx context.Context, db *database, key string, overwrite bool) error {
 	w := writer{side: db.to, key: db.to.temporaryName(key)}
 	large := false
 	defer func() {
@@ -115,7 +115,7 @@ func (c *copier) transfer(ctx context.Context, db *database, key string) error {
 			w.batch = append(w.batch, command{"PEXPIREAT", []string{strconv.FormatInt(h.expiresAt, 10)}})
 		}
 		if err = w.flush(ctx); err == nil {
-			err = c.rename(ctx, db.to, w.key, key)
+			err = c.rename(ctx, db.to, w.key, key, overwrite)
 		}
 		if err == nil {
 			return nil
@@ -130,9 +130,9 @@ func (c *copier) transfer(ctx context.Context, db *database, key string) error {
 // errAppeared says that the key was created meanwhile, perhaps by an earlier attempt whose outcome was unknown.
 var errAppeared = errors.New("the key has appeared at the destination")
 
-func (c *copier) rename(ctx context.Context, s *side, temporary, key string) (err error) {
-	if c.Replace {
-		err = s.do(ctx, temporary, "RENAME", key).Error()
+func (c *copier) rename(ctx context.Context, s *side, temporary, key string, overwrite bool) (err error) {
+	if overwrite {
+		err = s.renameOver(ctx, temporary, key)
 	} else if renamed, failure := s.do(ctx, temporary, "RENAMENX", key).AsBool(); failure != nil {
 		err = failure
 	} else if !renamed {
@@ -145,6 +145,19 @@ func (c *copier) rename(ctx context.Context, s *side, temporary, key string) (er
 		c.update(func() { c.report.Copied++ })
 	}
 	return err
+}
+
+// renameOver is RENAME, also onto an HTTP topic, which Tercet lets no command overwrite. It does without MULTI, which the
+// user may not have.
+func (s *side) renameOver(ctx context.Context, temporary, key string) error {
+	err := s.do(ctx, temporary, "RENAME", key).Error()
+	if !refusedWith(err, "WRONGTYPE") {
+		return err
+	}
+	if err := s.do(ctx, key, "UNLINK").Error(); err != nil {
+		return err
+	}
+	return s.do(ctx, temporary, "RENAME", key).Error()
 }
 
 var errSameServer = errors.New("source and destination are the same database, or one passes commands on to the other")
