@@ -188,6 +188,8 @@ func (c *copier) pass(ctx context.Context, comparing bool, visit func(context.Co
 				if isTemporary(key) {
 					return nil
 				}
+				db.from.window.enter()
+				defer db.from.window.leave()
 				err := visit(ctx, db, key)
 				c.update(func() { c.progress.Keys++ })
 				return err

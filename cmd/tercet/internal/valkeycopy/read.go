@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/valkey-io/valkey-go"
 )
 
 const (
@@ -48,6 +50,19 @@ type reader struct {
 	warn    func(text string)
 	// plainScores is set once a sorted set has a score that is no geohash.
 	plainScores bool
+	// largest is the size of the largest reply so far.
+	largest int
+}
+
+// do is side.do, and tells the window the reply's size.
+func (r *reader) do(ctx context.Context, key, name string, args ...string) valkey.ValkeyResult {
+	result := r.side.do(ctx, key, name, args...)
+	if reply, err := result.ToMessage(); err == nil {
+		size := reply.CacheSize()
+		r.largest = max(r.largest, size)
+		r.window.notePage(size)
+	}
+	return result
 }
 
 // header is what a key has besides its elements.
@@ -89,6 +104,7 @@ func (r *reader) read(ctx context.Context) (h header, err error) {
 	if err != nil {
 		return h, err
 	}
+	r.window.noteKey(r.largest)
 	switch at, err := r.expiry(ctx); {
 	case err != nil:
 		return h, err

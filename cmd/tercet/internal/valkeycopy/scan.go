@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// workers is the number of keys in flight. Their commands share pipelines.
+	// workers is the most keys in flight; a window admits fewer large ones. Their commands share pipelines.
 	workers   = 512
 	scanCount = 1000
 )

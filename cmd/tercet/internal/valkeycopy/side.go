@@ -21,6 +21,8 @@ type side struct {
 	database int
 	target   gateway.Target
 	upstream *gateway.Upstream
+	// window learns the sizes of the side's keys. The source's limits a pass.
+	window *window
 	// tercet is set for a Tercet cluster, and cluster for any server in cluster mode.
 	tercet, cluster bool
 	// These are set once the server has turned out to lack PEXPIRETIME (Redis 6) or HPEXPIRETIME (before Valkey 9).
@@ -33,7 +35,7 @@ func connect(ctx context.Context, name string, target gateway.Target) (*side, er
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
-	s := &side{name: name, database: target.Database, target: target, upstream: upstream}
+	s := &side{name: name, database: target.Database, target: target, upstream: upstream, window: newWindow()}
 	err = s.use(func(c valkey.Client) error {
 		// HELLO needs no permission, unlike INFO.
 		if s.cluster = c.Mode() == valkey.ClientModeCluster; !s.cluster {
