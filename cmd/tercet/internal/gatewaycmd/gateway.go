@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"runtime"
 	"strconv"
 	"strings"
 	"time"
@@ -26,6 +27,10 @@ import (
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/daemon"
 )
+
+// ballastBytes is allocated and never touched, which allows as much garbage between two collections. A gateway's own
+// heap is so small that the collector would run every few hundred messages.
+const ballastBytes = 32 << 20
 
 type gatewayOptions struct {
 	upstream.Options
@@ -170,6 +175,7 @@ func (a *app) gateway(ctx context.Context, o *gatewayOptions) error {
 	if err != nil {
 		return err
 	}
+	defer runtime.KeepAlive(make([]byte, ballastBytes))
 	ctx, stop := a.UntilSignal(ctx, log)
 	defer stop()
 	listeners, err := daemon.Listen(ctx, "--http", o.http)
