@@ -24,7 +24,8 @@ type Delivery struct {
 	Header      http.Header
 	// Key is the message's [Message.Key].
 	Key string
-	// Attempt counts the deliveries of this message to the group. It is 1 the first time.
+	// Attempt counts the deliveries of this message to the group, without those that were snoozed or that a worker
+	// handed back. It is 1 the first time.
 	Attempt     int
 	PublishedAt time.Time
 }
@@ -144,6 +145,6 @@ func (o *ConsumeOptions) retryDelay(m *api.Delivery, failure error) time.Duratio
 func deliveryOf(m *api.Delivery) *Delivery {
 	return &Delivery{
 		ID: m.ID, Body: m.Body, ContentType: m.ContentType, Header: m.Header, Key: m.Header.Get(wire.HeaderKey),
-		Attempt: int(m.Count), PublishedAt: m.Timestamp,
+		Attempt: worker.Attempts(m), PublishedAt: m.Timestamp,
 	}
 }

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from vercel.queue import Message, RetryAfter
 
-from tercet_queue import FinalError, Topic, send, send_async, subscribe
+from tercet_queue import FinalError, Snooze, Topic, send, send_async, subscribe
 
 
 @dataclass
@@ -46,6 +46,12 @@ def slow(message: Message[str]):
     send("slow-out", "started")
     time.sleep(8)
     send("slow-out", message.metadata.delivery_count)
+
+
+@on("counted")
+def counted(message: Message[int]):
+    send("counted-out", message.metadata.delivery_count)
+    raise Snooze(0)
 
 
 @on("late")

@@ -73,6 +73,14 @@ class Push(HandlerCases, unittest.TestCase):
         self.assertEqual(status.state, "ready")
         self.assertIn("after the proxy's timeout", status.last_error)
 
+    def test_a_snooze_raises_no_delivery_count(self):
+        id, now = send("counted", 1), int(time.time())
+        event = {"queueName": "counted", "consumerGroup": "a_group", "messageId": id}
+        body = json.dumps({"data": event})
+        for _ in range(2):
+            http.post(self.url, content=body, headers=sign(id, now, body, SECRET))
+        self.assertEqual([m["body"] for m in receive("counted-out", 10)], ["1", "1"])
+
     def test_a_final_error_makes_a_dead_letter(self):
         http.put("/v1/topics/final/groups/a_group", json={"settings": {"park": True}})
         subscribe("final", self.url, retry=600)

@@ -29,6 +29,9 @@ func snoozedJob(r *rig) {
 		r.next().fail("snooze")
 	}
 	last := r.next()
+	if last.count != 1 && !r.countsHandoffs {
+		r.Errorf("after two snoozes the handler sees delivery %d", last.count)
+	}
 	if g := r.awaitState(id, "leased"); g.LastError != "" {
 		r.Errorf("a snooze has recorded an error: %+v", g)
 	}

@@ -89,7 +89,7 @@ function sdkHandler<T>(handler: PushedHandler<T>, options: CallbackOptions = {})
     receivedDetails(reply, (details) => (current().details = details));
   });
 
-  const handle = withoutPrefix((payload: unknown, metadata) => {
+  const handle = withWorkerMetadata((payload: unknown, metadata) => {
     const push = current();
     const { receipt, contentType, headers } = push.details;
     const run = (context: Context): unknown =>
@@ -97,7 +97,7 @@ function sdkHandler<T>(handler: PushedHandler<T>, options: CallbackOptions = {})
     push.lease ??= new PushLease(push.headers, { receipt, metadata });
     return push.lease.during(push.closed, (cancel) => invoke({ metadata, headers, cancel, timeoutSeconds: options.timeoutSeconds }, run));
   });
-  const retry = withoutPrefix((error: unknown, metadata) => {
+  const retry = withWorkerMetadata((error: unknown, metadata) => {
     current().errors.push(error);
     return (current().directive = isFinal(error) || isSnooze(error) ? undefined : options.retry?.(error, metadata));
   });
@@ -114,9 +114,16 @@ function sdkHandler<T>(handler: PushedHandler<T>, options: CallbackOptions = {})
   }
 }
 
-/** Gives a callback the same topic names in a preview as in production. */
-export function withoutPrefix<T, R>(callback: (value: T, metadata: MessageMetadata) => R): typeof callback {
-  return (value, metadata) => callback(value, { ...metadata, topicName: metadata.topicName.slice(previewPrefix().length) });
+/**
+ * Gives a callback the metadata that it would get in a worker: the same topic names in a preview as in production,
+ * and a delivery count without snoozes and handoffs, which a limit on attempts must not count.
+ */
+export function withWorkerMetadata<T, R>(callback: (value: T, metadata: MessageMetadata) => R): typeof callback {
+  return (value, metadata) => {
+    const topicName = metadata.topicName.slice(previewPrefix().length);
+    const deliveryCount = Math.max(metadata.deliveryCount - (metadata.experimental_handoffCount ?? 0), 1);
+    return callback(value, { ...metadata, topicName, deliveryCount });
+  };
 }
 
 /** Acknowledges no message, to test the token. A handler that cannot acknowledge would repeat its work on every retry. */

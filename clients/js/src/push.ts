@@ -9,7 +9,7 @@ import { invoke } from "./handler.js";
 import type { Schema } from "./payload.js";
 import { receivedDetails } from "./push-delivery.js";
 import type { Details } from "./push-delivery.js";
-import { withoutPrefix } from "./push-handler.js";
+import { withWorkerMetadata } from "./push-handler.js";
 import type { HandlerFunction } from "./push-handler.js";
 import { pinnedDeployment, pollingClient } from "./push-transport.js";
 import { defineTopic } from "./topic.js";
@@ -48,10 +48,10 @@ export async function receive<T = unknown>(
 ): Promise<ReceiveResult> {
   const received = new Map<string, Details>();
   const client = pollingClient((reply) => receivedDetails(reply, (details, id) => received.set(id, details)));
-  const handle = withoutPrefix(async (payload: T, metadata) => {
+  const handle = withWorkerMetadata(async (payload: T, metadata) => {
     const headers = received.get(metadata.messageId)?.headers ?? {};
     await invoke({ metadata, headers, cancel: new AbortController(), timeoutSeconds: undefined }, (context) => handler(payload, context));
   });
-  const retry = withoutPrefix((error: unknown, metadata) => options?.retry?.(error, metadata));
+  const retry = withWorkerMetadata((error: unknown, metadata) => options?.retry?.(error, metadata));
   return client.receive(previewPrefix() + topic, group, handle, { ...options, retry });
 }

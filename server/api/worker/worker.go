@@ -56,13 +56,18 @@ type Worker struct {
 	Log        *slog.Logger
 }
 
+// Attempts counts a message's deliveries without its snoozes and handoffs, which a limit on attempts must not count.
+func Attempts(m *api.Delivery) int {
+	handoffs, _ := strconv.Atoi(m.Header.Get(wire.HeaderHandoffCount)) // without the header there were none
+	return max(int(m.Count)-handoffs, 1)
+}
+
 // Backoff is the usual retry delay: 1 second, doubling with each failed delivery up to 5 minutes. It is shortened at random by up
 // to a quarter, so that messages that fail together do not return together. A redrive starts it again.
 func Backoff(m *api.Delivery) time.Duration {
 	attempt, err := strconv.Atoi(m.Header.Get(wire.HeaderAttempt))
 	if err != nil {
-		handoffs, _ := strconv.Atoi(m.Header.Get(wire.HeaderHandoffCount))
-		attempt = int(m.Count) - handoffs
+		attempt = Attempts(m)
 	}
 	seconds := min(1<<min(max(attempt-1, 0), 10), 300)
 	return time.Duration(seconds-rand.IntN(seconds/4+1)) * time.Second

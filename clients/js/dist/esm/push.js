@@ -447,14 +447,14 @@ function sdkHandler(handler, options = {}) {
     const client = connect(new QueueClient({ ...clientOptions(), transport }), (reply) => {
         receivedDetails(reply, (details) => (current().details = details));
     });
-    const handle = withoutPrefix((payload, metadata) => {
+    const handle = withWorkerMetadata((payload, metadata) => {
         const push = current();
         const { receipt, contentType, headers } = push.details;
         const run = (context) => typeof handler === "function" ? handler(payload, context) : handler.run(payload, contentType, context);
         push.lease ??= new PushLease(push.headers, { receipt, metadata });
         return push.lease.during(push.closed, (cancel) => invoke({ metadata, headers, cancel, timeoutSeconds: options.timeoutSeconds }, run));
     });
-    const retry = withoutPrefix((error, metadata) => {
+    const retry = withWorkerMetadata((error, metadata) => {
         current().errors.push(error);
         return (current().directive = isFinal(error) || isSnooze(error) ? undefined : options.retry?.(error, metadata));
     });
@@ -471,9 +471,16 @@ function sdkHandler(handler, options = {}) {
         console.warn = warn;
     }
 }
-/** Gives a callback the same topic names in a preview as in production. */
-function withoutPrefix(callback) {
-    return (value, metadata) => callback(value, { ...metadata, topicName: metadata.topicName.slice(previewPrefix().length) });
+/**
+ * Gives a callback the metadata that it would get in a worker: the same topic names in a preview as in production,
+ * and a delivery count without snoozes and handoffs, which a limit on attempts must not count.
+ */
+function withWorkerMetadata(callback) {
+    return (value, metadata) => {
+        const topicName = metadata.topicName.slice(previewPrefix().length);
+        const deliveryCount = Math.max(metadata.deliveryCount - (metadata.experimental_handoffCount ?? 0), 1);
+        return callback(value, { ...metadata, topicName, deliveryCount });
+    };
 }
 /** Acknowledges no message, to test the token. A handler that cannot acknowledge would repeat its work on every retry. */
 async function tokenProblem(topic, group) {
@@ -638,11 +645,11 @@ function topic(name, schema, options) {
 async function receive(topic, group, handler, options) {
     const received = new Map();
     const client = pollingClient((reply) => receivedDetails(reply, (details, id) => received.set(id, details)));
-    const handle = withoutPrefix(async (payload, metadata) => {
+    const handle = withWorkerMetadata(async (payload, metadata) => {
         const headers = received.get(metadata.messageId)?.headers ?? {};
         await invoke({ metadata, headers, cancel: new AbortController(), timeoutSeconds: undefined }, (context) => handler(payload, context));
     });
-    const retry = withoutPrefix((error, metadata) => options?.retry?.(error, metadata));
+    const retry = withWorkerMetadata((error, metadata) => options?.retry?.(error, metadata));
     return client.receive(previewPrefix() + topic, group, handle, { ...options, retry });
 }
 

@@ -49,6 +49,22 @@ for (const [kind, start] of Object.entries(consumers)) {
     assert.equal(await jobs.retry(sent.messageId, "g"), true);
     await inState(jobs, sent, "acknowledged");
   });
+
+  test(`a snooze in a ${kind} raises no delivery count`, async (t) => {
+    const jobs = await declared({});
+    const [handled, retried] = [[], []];
+    const run = (_, { deliveryCount }) => {
+      handled.push(deliveryCount);
+      throw handled.length <= 2 ? new Snooze(0) : new Error("a real failure");
+    };
+    const retry = (_, { deliveryCount }) => {
+      retried.push(deliveryCount);
+      return deliveryCount >= 2 ? { acknowledge: true } : { afterSeconds: 0 };
+    };
+    await start(t, jobs, jobs.handler("g", run, { retry }));
+    await inState(jobs, await jobs.send(1), "acknowledged");
+    assert.deepEqual({ handled, retried }, { handled: [1, 1, 1, 2], retried: [1, 2] });
+  });
 }
 
 test("a refused snooze is a failure with its delay, and says why", async (t) => {

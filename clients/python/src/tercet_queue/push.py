@@ -122,7 +122,7 @@ def _receive(leases: Leases, message_id: str) -> Delivery:
     return Delivery(
         id=message_id,
         receipt=message["receiptHandle"],
-        count=message["deliveryCount"],
+        count=max(message["deliveryCount"] - message.get("handoffCount", 0), 1),
         created_at=datetime.fromisoformat(message["timestamp"]),
         expires_at=datetime.fromisoformat(message["expiresAt"])
         if "expiresAt" in message
