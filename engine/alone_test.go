@@ -9,15 +9,19 @@ import (
 )
 
 func TestDeliveryRunsAloneAfterExpiredLeases(t *testing.T) {
-	// Each letter of ends ends a delivery: its lease expires, it fails, or it is handed off. alone has a 1 for each marked delivery.
+	// Each letter of ends ends a delivery: its lease expires, it fails, it is handed off, it is snoozed, or it is
+	// rejected and redriven. alone has a 1 for each marked delivery.
 	for _, c := range []struct {
 		level, maxDeliveries uint32
 		ends, alone          string
 	}{
-		{feature.Level10, 0, "eehefe", "001111"},
+		{feature.Level10, 0, "eehefe", "001110"},
+		{feature.Level10, 0, "eeseee", "001001"},
+		{feature.Level10, 0, "eere", "0010"},
 		{feature.Level10, 0, "ffhhefh", "0000000"},
 		{feature.Level10, 2, "ehe", "011"},
-		{feature.Level10, 4, "efhfe", "00001"},
+		{feature.Level10, 4, "ffehe", "00011"},
+		{feature.Level10, 4, "efhfe", "00000"},
 		{feature.Level10, 2, "fe", "00"},
 		{feature.Level9, 3, "eee", "000"},
 	} {
@@ -40,6 +44,12 @@ func TestDeliveryRunsAloneAfterExpiredLeases(t *testing.T) {
 			case 'h':
 				l.settle(proto.Settle{Op: proto.HandOff}, ds...)
 				handoffs++
+			case 's':
+				l.settle(proto.Settle{Op: proto.Snooze}, ds...)
+				handoffs++
+			case 'r':
+				l.settle(proto.Settle{Op: proto.Reject}, ds...)
+				l.do(&proto.Parked{Topic: "t", Group: "g", Op: proto.Redrive, Max: 1})
 			}
 		}
 		want(t, "marks of "+c.ends, got, c.alone)

@@ -119,6 +119,7 @@ func (g *Group) View(off uint64, l *Lease, now int64) (Lease, bool) {
 // FailDelivery ends a lease without success, and schedules the retry. If there can be none, the
 // message becomes a dead letter or is lost.
 func (gs *Set) FailDelivery(g *Group, off uint64, l *Lease, retryAt int64, text []byte) {
+	l.forgetExpiredLeases()
 	g.setLastError(off, text)
 	switch {
 	case g.awaitsSeek(off):
@@ -145,6 +146,7 @@ func (g *Group) MayReject(off uint64, l *Lease) bool {
 
 // Reject ends a lease with a final error, and makes the message a dead letter.
 func (gs *Set) Reject(g *Group, off uint64, l *Lease, text []byte) {
+	l.forgetExpiredLeases()
 	g.setLastError(off, text)
 	g.Exhaust(off, l, gs.Store.Stamp.Cluster, proto.ParkRejected)
 	gs.NoteAcknowledged(g, off)

@@ -39,7 +39,7 @@ type Lease struct {
 }
 
 // From feature level 10 on, the top bits of Lease.handoffs, which limits.HandoffsMax leaves free, count a message's expired leases
-// up to expiredMax.
+// since its handler last returned, up to expiredMax.
 const (
 	expiredShift = 14
 	expiredMax   = 2
@@ -53,6 +53,10 @@ func (g *Group) countExpiredLease(l *Lease) {
 		l.handoffs += 1 << expiredShift
 	}
 }
+
+// forgetExpiredLeases is for a delivery whose handler has returned, and so did not kill its worker. A handoff shows
+// nothing of the kind, because no handler has run.
+func (l *Lease) forgetExpiredLeases() { l.handoffs = l.Handoffs() }
 
 // A pending entry that was redriven has one of these reasons: wasRedriven from feature level 6, and from level 10
 // wasRestarted, which also starts its backoff again.
