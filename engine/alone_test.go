@@ -9,14 +9,16 @@ import (
 )
 
 func TestDeliveryRunsAloneAfterExpiredLeases(t *testing.T) {
-	// Each letter of ends ends a delivery: its lease expires, it fails, it is handed off, it is snoozed, or it is
-	// rejected and redriven. alone has a 1 for each marked delivery.
+	// Each letter of ends ends a delivery: its lease expires, it fails, it is handed off at once or with a delay, it is
+	// snoozed, or it is rejected and redriven. alone has a 1 for each marked delivery.
 	for _, c := range []struct {
 		level, maxDeliveries uint32
 		ends, alone          string
 	}{
 		{feature.Level10, 0, "eehefe", "001110"},
 		{feature.Level10, 0, "eeseee", "001001"},
+		{feature.Level10, 3, "eedde", "00111"},
+		{feature.Level9, 1, "dde", "000"},
 		{feature.Level10, 0, "eere", "0010"},
 		{feature.Level10, 0, "ffhhefh", "0000000"},
 		{feature.Level10, 2, "ehe", "011"},
@@ -44,6 +46,13 @@ func TestDeliveryRunsAloneAfterExpiredLeases(t *testing.T) {
 			case 'h':
 				l.settle(proto.Settle{Op: proto.HandOff}, ds...)
 				handoffs++
+			case 'd':
+				l.settle(proto.Settle{Op: proto.HandOff, Visibility: time.Minute}, ds...)
+				handoffs++
+				if c.level >= feature.Level10 { // level 9 ignores the delay
+					want(t, "delivery during the delay", l.receive(), "ok")
+					l.pass(time.Minute)
+				}
 			case 's':
 				l.settle(proto.Settle{Op: proto.Snooze}, ds...)
 				handoffs++

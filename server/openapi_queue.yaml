@@ -207,7 +207,9 @@ paths:
           name: Tercet-Snooze
           in: header
           schema: {type: integer, minimum: 0, maximum: 1, default: 0}
-          description: With 1, a release without a reason uses up no delivery, and does not raise the backoff.
+          description: >-
+            With 1, a release without a reason uses up no delivery, and does not raise the backoff.
+            With Vqs-Experimental-Handoff too, it is a handoff with a delay, which keeps Tercet-Run-Alone.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/Extend"}}}

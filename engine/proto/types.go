@@ -216,6 +216,7 @@ const (
 	AcknowledgeCoalesced SettleOp = 6
 	// HandOff ends the lease now, and the delivery counts towards neither MaxDeliveries nor the backoff. Result.Count is the number of
 	// handoffs accepted; beyond limits.HandoffsMax it is a Release. Below KeyLevel it is refused.
+	// From feature level 10, one with a Visibility is a Snooze that leaves Delivery.Alone as it is.
 	HandOff SettleOp = 7
 	// Postpone is Release, except that it returns errs.ExtendPastExpiry and keeps the lease if the message would expire before its
 	// redelivery. It requires feature level 4.

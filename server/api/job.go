@@ -43,12 +43,21 @@ func (e *SnoozeError) Error() string { return fmt.Sprintf("snoozed for %s", e.De
 
 // Snooze ends a lease without using up a delivery. The message is delivered again after the delay.
 func (c *Client) Snooze(ctx context.Context, topic, group, receipt string, delay time.Duration) error {
+	return c.snooze(ctx, leasePath(topic, group, receipt), delay, http.Header{})
+}
+
+// HandOffFor is Snooze for a message that no handler has seen. One that has to run alone stays marked.
+func (c *Client) HandOffFor(ctx context.Context, topic, group, receipt string, delay time.Duration) error {
+	return c.snooze(ctx, leasePath(topic, group, receipt), delay, http.Header{wire.HeaderHandoff: {"1"}})
+}
+
+func (c *Client) snooze(ctx context.Context, path string, delay time.Duration, header http.Header) error {
+	header["Content-Type"], header[wire.HeaderSnooze] = []string{wire.MediaJSON}, []string{"1"}
 	body, err := json.Marshal(wire.Extend{VisibilityTimeoutSeconds: int64(delay / time.Second), Release: true})
 	if err != nil {
 		return err
 	}
 	return c.json(ctx, request{
-		method: http.MethodPatch, path: leasePath(topic, group, receipt), body: body, repeatable: true, copies: true,
-		header: http.Header{"Content-Type": {wire.MediaJSON}, wire.HeaderSnooze: {"1"}},
+		method: http.MethodPatch, path: path, header: header, body: body, repeatable: true, copies: true,
 	}, nil)
 }

@@ -8,9 +8,11 @@ import time
 import unittest
 import uuid
 from types import SimpleNamespace
+from unittest.mock import patch
 
 from support import http, receive, start, until
 from tercet_queue import Topic
+from tercet_queue.gate import Gate
 
 HEALTH_PORT = int(os.environ["FREE_PORT"])
 
@@ -22,6 +24,26 @@ def health():
 def await_state(topic, id, state):
     until(lambda: topic.status(id, "g").state == state)
     return topic.status(id, "g")
+
+
+class Patience(unittest.TestCase):
+    @patch("tercet_queue.gate.time")
+    def test_a_gate_rests_after_a_wait_in_vain_and_then_waits_longer(self, clock):
+        now, jobs = clock.monotonic, SimpleNamespace(running={1}, stuck=set)
+        gate, now.return_value = Gate([jobs]), 0
+        for seconds in 60, 120, 240:
+            now.return_value += 1
+            self.assertTrue(gate.close(60))
+            self.assertEqual(gate.wait, seconds)
+            gate.open(in_vain=True)
+            now.return_value += 3 * seconds - 1
+            self.assertFalse(gate.close(60))
+        jobs.running = set()
+        self.assertTrue(gate.close(60))
+        gate.open(in_vain=False)
+        jobs.running = {1}
+        self.assertTrue(gate.close(60))
+        self.assertEqual(gate.wait, 60)
 
 
 class WorkerCase(unittest.TestCase):

@@ -1,10 +1,12 @@
 package workers
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
 	"tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/test/harness"
 )
 
 // expireLeases leases a group's next n messages, and lets those leases expire, as if their worker had died.
@@ -53,19 +55,27 @@ func killingJob(r *rig) {
 	}
 }
 
-// A message with two expired leases waits for a running job. Afterwards the worker uses all its slots again.
-func suspectWaits(r *rig) {
-	r.setGroup(api.Settings{})
-	suspect := r.publish(0)
+// suspectBesideJob starts a worker with a running job, and then offers it the fourth delivery of a message that has had
+// two expired leases and a handoff.
+func (r *rig) suspectBesideJob(s settings) (suspect string, running *call) {
+	r.Helper()
+	suspect = r.publish(0)
 	r.expireLeases(1)
 	r.expireLeases(1)
 	response, err := r.admin.Receive(r.Context(), r.topic, group, api.ReceiveOptions{})
 	r.must(err)
 	held, err := response.All()
 	r.must(err)
-	r.startWorker(settings{concurrency: 3})
-	running := r.expect(r.publish(1), 1)
+	r.startWorker(s)
+	running = r.expect(r.publish(1), 1)
 	r.must(r.admin.HandOff(r.Context(), r.topic, group, held[0].Receipt))
+	return suspect, running
+}
+
+// A message with two expired leases waits for a running job. Afterwards the worker uses all its slots again.
+func suspectWaits(r *rig) {
+	r.setGroup(api.Settings{})
+	suspect, running := r.suspectBesideJob(settings{concurrency: 3})
 	r.awaitState(suspect, "leased")
 	running.succeed()
 	alone := r.expectAlone(0)
@@ -79,4 +89,30 @@ func suspectWaits(r *rig) {
 	first.succeed()
 	second.succeed()
 	r.awaitEmpty()
+}
+
+// A job that waits for its children outlasts the suspect's wait. The children run, and the suspect, which is on its
+// last delivery, keeps that and its mark.
+func suspectYields(r *rig) {
+	r.setGroup(api.Settings{"maxDeliveries": 3})
+	suspect, parent := r.suspectBesideJob(settings{concurrency: 3, leaseSeconds: 3})
+	for n := range 2 {
+		harness.Until(r, patience, "the suspect's next delivery", func() error {
+			story, err := r.admin.Story(r.Context(), r.topic, suspect, false)
+			if err == nil && int(story.Groups[0].Deliveries) < 4+n {
+				err = fmt.Errorf("%+v", story.Groups[0])
+			}
+			return err
+		})
+		id := r.publish(2 + n)
+		child := r.next()
+		if child.id != id {
+			r.Fatalf("message %d runs beside the parent", child.number())
+		}
+		child.succeed()
+	}
+	parent.succeed()
+	r.expectAlone(0).succeed()
+	r.awaitState(suspect, "acknowledged")
+	r.complete(r.publish(4), 1)
 }

@@ -54,6 +54,7 @@ type scenario struct {
 // scenarios run on a single node, which holds no election, so only their own faults can repeat a message. The longest come first.
 var scenarios = []scenario{
 	{"silent-node", silentNode},
+	{"suspect-yields", suspectYields},
 	{"bad-responses", badResponses},
 	{"long-handler", longHandler},
 	{"lost-lease", lostLease},

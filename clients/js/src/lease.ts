@@ -21,7 +21,7 @@ export type Lease = {
   release: (afterSeconds: number, reason: string, final?: boolean) => Promise<void>;
   snooze: (seconds: number) => Promise<void>;
   /** Hands the message off, or else releases it, which uses up a delivery. */
-  giveBack: () => Promise<void>;
+  giveBack: (afterSeconds?: number) => Promise<void>;
   /** Reports whether the message was handed off. If not, the lease is still held. */
   handOff: () => Promise<boolean>;
   isLost: () => boolean;
@@ -64,8 +64,8 @@ export function hold(group: Group, message: Message): Lease {
     release: (seconds, reason, final = false) =>
       end(lease, async () => forget(lease, await extend(route, group, message, seconds, { reason, final }))),
     snooze: (seconds) => end(lease, async () => forget(lease, await snooze(route, group, message, seconds))),
-    giveBack: () => end(lease, giveBack),
-    handOff: () => tryHandOff(lease),
+    giveBack: (afterSeconds = 0) => end(lease, () => giveBack(lease, afterSeconds)),
+    handOff: () => tryHandOff(lease, 0),
     isLost: () => lease.lost,
   };
 }
@@ -79,13 +79,13 @@ function end(lease: Held, request: (lease: Held) => Promise<void>): Promise<void
   return lease.ended;
 }
 
-async function giveBack(lease: Held): Promise<void> {
-  const done = await tryHandOff(lease);
-  if (!done) forget(lease, await extend(route, lease.group, lease.message, 0, { reason: "" }));
+async function giveBack(lease: Held, afterSeconds: number): Promise<void> {
+  const done = await tryHandOff(lease, afterSeconds);
+  if (!done) forget(lease, await extend(route, lease.group, lease.message, afterSeconds, { reason: "" }));
 }
 
-async function tryHandOff(lease: Held): Promise<boolean> {
-  const done = await handOff(lease.group, lease.message.receipt);
+async function tryHandOff(lease: Held, afterSeconds: number): Promise<boolean> {
+  const done = await handOff(lease.group, lease.message.receipt, afterSeconds);
   if (done) forget(lease, undefined);
   return done;
 }

@@ -12,7 +12,8 @@
 // of as many messages as it has just finished, so that no slot waits for a receive. What stays there is handed back.
 //
 // A message whose leases keep expiring may be what kills its workers, so it runs alone. The worker ends its polls, hands
-// back every other message that has not started, and waits for the running ones.
+// back every other message that has not started, and waits for the running ones. If they outlast its patience, it hands
+// that message back with a delay, and receives again.
 import { setMaxListeners } from "node:events";
 import { BUFFERED_MAX_MS, Completions } from "./ahead.js";
 import { isUntrusted } from "./ca.js";
@@ -25,6 +26,7 @@ import type { Handler } from "./handler.js";
 import { runJob } from "./job.js";
 import { hold } from "./lease.js";
 import type { Lease } from "./lease.js";
+import { firstWaitSeconds, Patience } from "./patience.js";
 import { receive, WAIT_SECONDS } from "./receive.js";
 import type { Delivery, Group } from "./receive.js";
 
@@ -84,6 +86,8 @@ export class Scheduler {
   private receives = newController();
   /** The job that runs alone, or waits for that. */
   private alone: Job | undefined;
+  private aloneTimer: ReturnType<typeof setTimeout> | undefined;
+  private readonly patience = new Patience();
   private fullTicks = 0;
   private fullTimer: ReturnType<typeof setTimeout> | undefined;
   /** The jobs whose leases have not ended. */
@@ -148,6 +152,7 @@ export class Scheduler {
     this.idlePolls.abort();
     clearTimeout(this.fullTimer);
     clearTimeout(this.bufferTimer);
+    clearTimeout(this.aloneTimer);
     this.planSoon();
   }
 
@@ -210,17 +215,44 @@ export class Scheduler {
       this.receives = newController();
       this.idlePolls = newController();
     }
-    const job = (this.alone ??= this.waiting.find(({ message }) => message.alone));
+    const job = (this.alone ??= this.chooseAlone());
     if (!job) return false;
     job.kept = true;
     this.receives.abort();
     this.idlePolls.abort();
     this.handBackWaiting(() => true);
     if (this.waiting.includes(job) && this.jobs.size === this.waiting.length && !this.isPolling() && this.free > 0) {
+      clearTimeout(this.aloneTimer);
+      this.patience.succeeded();
       job.source.waiting--;
       this.startAll(this.waiting.splice(this.waiting.indexOf(job), 1));
     }
     return true;
+  }
+
+  /** Begins the wait of a job that has to run alone. While the worker rests from waiting, it postpones them all. */
+  private chooseAlone(): Job | undefined {
+    for (const job of this.waiting.filter(({ message }) => message.alone)) {
+      const seconds = this.patience.limit(job.source.group.leaseSeconds, this.health.running > this.health.stuck);
+      if (seconds === 0) {
+        this.postpone(job);
+        continue;
+      }
+      this.aloneTimer = setTimeout(() => {
+        this.patience.waitedInVain(seconds);
+        this.postpone(job);
+      }, seconds * 1000);
+      return job;
+    }
+    return undefined;
+  }
+
+  /** Hands back a waiting job with a delay, without which this worker would receive it again at once. */
+  private postpone(job: Job): void {
+    this.waiting.splice(this.waiting.indexOf(job), 1);
+    job.source.waiting--;
+    job.source.used--;
+    this.end(job, job.lease.giveBack(firstWaitSeconds(job.source.group.leaseSeconds)));
   }
 
   /** Receives for the groups with a backlog, in turns. It returns false if no job has just finished. */

@@ -58,10 +58,11 @@ const LEASE_ENDED: unknown[] = ["message_not_found", "not_in_flight", "lease_exp
 
 /**
  * Gives back a message that no handler has seen, and reports whether its lease has ended. The gateway has no handoffs.
- * Unlike a release, a handoff does not count towards the group's maxDeliveries.
+ * Unlike a release, a handoff does not count towards the group's maxDeliveries. Unlike a snooze, one with a delay
+ * leaves a message marked to run alone.
  */
-export function handOff(group: Group, receipt: string): Promise<boolean> {
-  const request = handOffRequest(groupPath(group), receipt);
+export function handOff(group: Group, receipt: string, afterSeconds: number): Promise<boolean> {
+  const request = handOffRequest(groupPath(group), receipt, afterSeconds);
   const attempt = (): Promise<boolean> =>
     post(request, () => true).catch((error) => (error.code === "unsupported" ? false : Promise.reject(error)));
   // After an unknown outcome, any refusal can mean that an earlier attempt has ended the lease.
@@ -70,12 +71,12 @@ export function handOff(group: Group, receipt: string): Promise<boolean> {
   return retry(group.leaseSeconds, () => leaseLimit.run(attempt)).catch(hasEnded);
 }
 
-export function handOffRequest(path: string, receipt: string): ApiRequest {
+export function handOffRequest(path: string, receipt: string, afterSeconds: number = 0): ApiRequest {
   return {
     method: "PATCH",
     path: `${path}/lease/${encodeURIComponent(receipt)}`,
-    headers: { "Vqs-Experimental-Handoff": 1 },
-    body: JSON.stringify({ visibilityTimeoutSeconds: 0, release: true }),
+    headers: { "Vqs-Experimental-Handoff": 1, ...(afterSeconds > 0 && { "Tercet-Snooze": 1 }) },
+    body: JSON.stringify({ visibilityTimeoutSeconds: afterSeconds, release: true }),
     repeatable: true,
   };
 }

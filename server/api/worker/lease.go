@@ -30,7 +30,9 @@ func (r *run) process(handlers context.Context, m *api.Delivery) {
 	ctx, cancel := context.WithCancelCause(handlers)
 	defer cancel(nil)
 	stopRenewing := r.keepLease(detached, m, cancel)
+	r.Gate.handlers.Add(1)
 	failure := r.handle(ctx, m)
+	r.Gate.handlers.Add(-1)
 	err := stopRenewing()
 	if failure == nil && !hasCode(err, errs.Cancelled) {
 		r.acks.add(detached, m.Receipt)
@@ -75,16 +77,19 @@ func (w *Worker) fail(ctx context.Context, m *api.Delivery, delay time.Duration,
 	})
 }
 
-// awaitTurn renews a message's lease until turn ends, and reports whether its handler may then start with a whole lease.
-func (w *Worker) awaitTurn(ctx, turn context.Context, m *api.Delivery) bool {
+// awaitTurn renews a message's lease until turn ends, but no longer than wait. It reports whether its handler may then
+// start with a whole lease.
+func (w *Worker) awaitTurn(ctx, turn context.Context, wait time.Duration, m *api.Delivery) bool {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	stopRenewing := w.keepLease(ctx, m, cancel)
 	select {
 	case <-turn.Done():
+	case <-time.After(wait):
 	case <-ctx.Done():
 	}
-	if stopRenewing() != nil || ctx.Err() != nil {
+	err := stopRenewing()
+	if err != nil || ctx.Err() != nil || turn.Err() == nil {
 		return false
 	}
 	return !leaseRefused(w.extend(ctx, m))
@@ -93,6 +98,19 @@ func (w *Worker) awaitTurn(ctx, turn context.Context, m *api.Delivery) bool {
 // giveBack returns a message whose handler has not started.
 func (w *Worker) giveBack(ctx context.Context, m *api.Delivery) {
 	if err := w.Client.HandOff(ctx, w.Topic, w.Group, m.Receipt); err != nil {
+		w.Log.Warn("tercet: an unstarted message stays hidden until its lease expires", "id", m.ID, "error", err)
+	}
+}
+
+// postpone returns a message that cannot run alone now. Unless stop has ended, it gets a delay, without which this
+// worker would receive it again at once.
+func (w *Worker) postpone(stop context.Context, m *api.Delivery) {
+	ctx := context.WithoutCancel(stop)
+	if stop.Err() != nil {
+		w.giveBack(ctx, m)
+		return
+	}
+	if err := w.Client.HandOffFor(ctx, w.Topic, w.Group, m.Receipt, w.firstWait()); err != nil {
 		w.Log.Warn("tercet: an unstarted message stays hidden until its lease expires", "id", m.ID, "error", err)
 	}
 }

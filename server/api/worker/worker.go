@@ -184,23 +184,38 @@ func (r *run) receive(ctx, handlers context.Context) error {
 func (r *run) start(ctx, handlers context.Context, p *period, messages []*api.Delivery) {
 	r.leased.Add(int64(len(messages)))
 	r.Gate.add(len(messages))
-	alone := slices.IndexFunc(messages, func(m *api.Delivery) bool { return m.Header.Get(wire.HeaderRunAlone) != "" })
-	if alone >= 0 && !r.Gate.close() {
-		alone = -1
+	var wait time.Duration
+	alone := slices.IndexFunc(messages, runsAlone)
+	if alone >= 0 {
+		wait = r.Gate.close(p, r.firstWait())
 	}
 	closed := p.open.Err() != nil
 	for i, m := range messages {
 		r.running.Go(func() {
-			if ctx.Err() == nil && (!closed || i == alone && r.awaitTurn(ctx, p.alone, m)) {
+			switch {
+			case i == alone && wait > 0:
+				myTurn := r.awaitTurn(ctx, p.alone, wait, m)
+				if myTurn {
+					r.process(handlers, m)
+					return
+				}
+				r.postpone(ctx, m)
+				r.Gate.reopen(wait)
+			case closed || ctx.Err() != nil:
+				r.giveBack(context.WithoutCancel(ctx), m)
+			case runsAlone(m): // the gate rests
+				r.postpone(ctx, m)
+			default:
 				r.process(handlers, m)
 				return
 			}
-			r.giveBack(context.WithoutCancel(ctx), m)
 			r.busy.release(1)
 			r.endLeases(1)
 		})
 	}
 }
+
+func runsAlone(m *api.Delivery) bool { return m.Header.Get(wire.HeaderRunAlone) != "" }
 
 // rejected reports whether the token or a name was refused.
 func rejected(err error) bool {

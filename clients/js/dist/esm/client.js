@@ -1441,21 +1441,22 @@ async function snooze(route, group, message, seconds) {
 const LEASE_ENDED = ["message_not_found", "not_in_flight", "lease_expired", "not_holder"];
 /**
  * Gives back a message that no handler has seen, and reports whether its lease has ended. The gateway has no handoffs.
- * Unlike a release, a handoff does not count towards the group's maxDeliveries.
+ * Unlike a release, a handoff does not count towards the group's maxDeliveries. Unlike a snooze, one with a delay
+ * leaves a message marked to run alone.
  */
-function handOff(group, receipt) {
-    const request = handOffRequest(groupPath(group), receipt);
+function handOff(group, receipt, afterSeconds) {
+    const request = handOffRequest(groupPath(group), receipt, afterSeconds);
     const attempt = () => post(request, () => true).catch((error) => (error.code === "unsupported" ? false : Promise.reject(error)));
     // After an unknown outcome, any refusal can mean that an earlier attempt has ended the lease.
     const hasEnded = ({ retryable, outcome, code }) => LEASE_ENDED.includes(code) || (!retryable && outcome === "unknown");
     return retry(group.leaseSeconds, () => leaseLimit.run(attempt)).catch(hasEnded);
 }
-function handOffRequest(path, receipt) {
+function handOffRequest(path, receipt, afterSeconds = 0) {
     return {
         method: "PATCH",
         path: `${path}/lease/${encodeURIComponent(receipt)}`,
-        headers: { "Vqs-Experimental-Handoff": 1 },
-        body: JSON.stringify({ visibilityTimeoutSeconds: 0, release: true }),
+        headers: { "Vqs-Experimental-Handoff": 1, ...(afterSeconds > 0 && { "Tercet-Snooze": 1 }) },
+        body: JSON.stringify({ visibilityTimeoutSeconds: afterSeconds, release: true }),
         repeatable: true,
     };
 }
@@ -1539,8 +1540,8 @@ function hold(group, message) {
         acknowledge: () => end(lease, acknowledge),
         release: (seconds, reason, final = false) => end(lease, async () => forget(lease, await extend(route, group, message, seconds, { reason, final }))),
         snooze: (seconds) => end(lease, async () => forget(lease, await snooze(route, group, message, seconds))),
-        giveBack: () => end(lease, giveBack),
-        handOff: () => tryHandOff(lease),
+        giveBack: (afterSeconds = 0) => end(lease, () => giveBack(lease, afterSeconds)),
+        handOff: () => tryHandOff(lease, 0),
         isLost: () => lease.lost,
     };
 }
@@ -1552,13 +1553,13 @@ function end(lease, request) {
     }
     return lease.ended;
 }
-async function giveBack(lease) {
-    const done = await tryHandOff(lease);
+async function giveBack(lease, afterSeconds) {
+    const done = await tryHandOff(lease, afterSeconds);
     if (!done)
-        forget(lease, await extend(route, lease.group, lease.message, 0, { reason: "" }));
+        forget(lease, await extend(route, lease.group, lease.message, afterSeconds, { reason: "" }));
 }
-async function tryHandOff(lease) {
-    const done = await handOff(lease.group, lease.message.receipt);
+async function tryHandOff(lease, afterSeconds) {
+    const done = await handOff(lease.group, lease.message.receipt, afterSeconds);
     if (done)
         forget(lease, undefined);
     return done;
@@ -1654,6 +1655,36 @@ function failureOf({ message }, failures) {
     return failures.find(({ receiptHandle }) => receiptHandle === message.receipt);
 }
 
+// Decides how long a worker stops receiving, so that its running jobs end and a message can run alone.
+//
+// Each wait in vain doubles the next, which therefore outlasts those jobs in the end. A rest follows it, so that the
+// worker receives for most of the time.
+const FIRST_WAIT_SECONDS_MAX = 60;
+/** How many times longer than a wait in vain the worker then receives as usual. */
+const REST_FACTOR = 3;
+/** This is also the delay of a message that is handed back because it cannot run alone yet. */
+function firstWaitSeconds(leaseSeconds) {
+    return Math.min(leaseSeconds, FIRST_WAIT_SECONDS_MAX);
+}
+class Patience {
+    /** It is 0 unless the last wait was in vain. */
+    nextSeconds = 0;
+    restUntil = 0;
+    /** Returns the seconds of a wait that begins now, or 0 if none may. Without a running job it need not rest. */
+    limit(leaseSeconds, jobsRun) {
+        if (jobsRun && performance.now() < this.restUntil)
+            return 0;
+        return Math.max(firstWaitSeconds(leaseSeconds), this.nextSeconds);
+    }
+    waitedInVain(seconds) {
+        this.nextSeconds = 2 * seconds;
+        this.restUntil = performance.now() + REST_FACTOR * seconds * 1000;
+    }
+    succeeded() {
+        this.nextSeconds = this.restUntil = 0;
+    }
+}
+
 // Shares a worker's slots between its handlers. A slot runs one handler at a time.
 //
 // A group with a backlog reserves free slots and receives that many messages, so no message waits in a buffer while
@@ -1668,7 +1699,8 @@ function failureOf({ message }, failures) {
 // of as many messages as it has just finished, so that no slot waits for a receive. What stays there is handed back.
 //
 // A message whose leases keep expiring may be what kills its workers, so it runs alone. The worker ends its polls, hands
-// back every other message that has not started, and waits for the running ones.
+// back every other message that has not started, and waits for the running ones. If they outlast its patience, it hands
+// that message back with a delay, and receives again.
 const REJECTED = ["unauthorized", "forbidden", "invalid_name", "invalid_header"];
 /** The receives that a group with a backlog has in flight. */
 const RECEIVES_MAX = 2;
@@ -1700,6 +1732,8 @@ class Scheduler {
     receives = newController();
     /** The job that runs alone, or waits for that. */
     alone;
+    aloneTimer;
+    patience = new Patience();
     fullTicks = 0;
     fullTimer;
     /** The jobs whose leases have not ended. */
@@ -1762,6 +1796,7 @@ class Scheduler {
         this.idlePolls.abort();
         clearTimeout(this.fullTimer);
         clearTimeout(this.bufferTimer);
+        clearTimeout(this.aloneTimer);
         this.planSoon();
     }
     /** Waits for the end of this turn of the event loop, so that one receive fills all the slots that it frees. */
@@ -1831,7 +1866,7 @@ class Scheduler {
             this.receives = newController();
             this.idlePolls = newController();
         }
-        const job = (this.alone ??= this.waiting.find(({ message }) => message.alone));
+        const job = (this.alone ??= this.chooseAlone());
         if (!job)
             return false;
         job.kept = true;
@@ -1839,10 +1874,35 @@ class Scheduler {
         this.idlePolls.abort();
         this.handBackWaiting(() => true);
         if (this.waiting.includes(job) && this.jobs.size === this.waiting.length && !this.isPolling() && this.free > 0) {
+            clearTimeout(this.aloneTimer);
+            this.patience.succeeded();
             job.source.waiting--;
             this.startAll(this.waiting.splice(this.waiting.indexOf(job), 1));
         }
         return true;
+    }
+    /** Begins the wait of a job that has to run alone. While the worker rests from waiting, it postpones them all. */
+    chooseAlone() {
+        for (const job of this.waiting.filter(({ message }) => message.alone)) {
+            const seconds = this.patience.limit(job.source.group.leaseSeconds, this.health.running > this.health.stuck);
+            if (seconds === 0) {
+                this.postpone(job);
+                continue;
+            }
+            this.aloneTimer = setTimeout(() => {
+                this.patience.waitedInVain(seconds);
+                this.postpone(job);
+            }, seconds * 1000);
+            return job;
+        }
+        return undefined;
+    }
+    /** Hands back a waiting job with a delay, without which this worker would receive it again at once. */
+    postpone(job) {
+        this.waiting.splice(this.waiting.indexOf(job), 1);
+        job.source.waiting--;
+        job.source.used--;
+        this.end(job, job.lease.giveBack(firstWaitSeconds(job.source.group.leaseSeconds)));
     }
     /** Receives for the groups with a backlog, in turns. It returns false if no job has just finished. */
     fillBuffer() {

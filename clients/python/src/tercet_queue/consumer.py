@@ -15,7 +15,7 @@ import threading
 import time
 
 from .client import BATCH_MAX, REJECTED, THROTTLED, TercetError, client, log
-from .gate import Gate
+from .gate import FIRST_WAIT_SECONDS_MAX, Gate
 from .jobs import Jobs
 from .message import Delivery
 from .nodes import Node
@@ -36,6 +36,7 @@ class Consumer:
     ) -> None:
         self.jobs, self.slots, self.gate = jobs, jobs.slots, gate
         self.alone: Delivery | None = None  # the message for which it closed the gate
+        self.first_wait = min(jobs.handler.lease, FIRST_WAIT_SECONDS_MAX)
         self.rivals = rivals  # the other handlers that compete for the worker's slots
         self.stopping = stopping
         self.poller = Poller(jobs.handler, jobs.hand_back)
@@ -79,26 +80,39 @@ class Consumer:
             self.stopping.wait(CHECK_SECONDS)
 
     def _run_alone(self, delivery: Delivery) -> None:
-        self._wait_until_inside(1)
-        self._start_when_free(delivery, may_hand_back=False)
-        self._wait_until_inside(0)
+        my_turn = self._wait_until_inside(1, self.gate.wait)
+        if my_turn:
+            self._start_when_free(delivery, may_hand_back=False)
+            self._wait_until_inside(0, math.inf)
+        else:
+            self.jobs.postpone([delivery], self.first_wait)
         self.alone = None
-        self.gate.open()
+        self.gate.open(in_vain=not my_turn)
 
-    def _wait_until_inside(self, most: int) -> None:
-        while self.gate.inside() > most and not self.stopping.wait(GATE_SECONDS):
-            pass
+    def _wait_until_inside(self, most: int, seconds: float) -> bool:
+        """Return False if the time is up first, or the worker stops."""
+        deadline = time.monotonic() + seconds
+        while self.gate.inside() > most:
+            if time.monotonic() >= deadline or self.stopping.is_set():
+                return False
+            self.stopping.wait(GATE_SECONDS)
+        return True
 
     def _admit(self, batch: list[Delivery]) -> list[Delivery]:
         """Return the messages that may start. Behind a closed gate, those are none."""
-        alone = next((delivery for delivery in batch if delivery.alone), None)
-        if alone and self.gate.close():
-            self.alone = alone
-            self.jobs.add([alone])
-        if not self.gate.closed:
+        suspects = [delivery for delivery in batch if delivery.alone]
+        has_closed = self.gate.close(self.first_wait) if suspects else False
+        if has_closed:
+            self.alone = suspects[0]
+            self.jobs.add([self.alone])
+        if self.gate.closed:
+            self.jobs.hand_back([d for d in batch if d is not self.alone])
+            return []
+        if not suspects:
             return batch
-        self.jobs.hand_back([d for d in batch if d is not self.alone])
-        return []
+        self.jobs.add(suspects)
+        self.jobs.postpone(suspects, self.first_wait)  # the gate rests
+        return [delivery for delivery in batch if not delivery.alone]
 
     def _long_wait(self) -> int:
         """A short poll soon tells the health check about a connection."""

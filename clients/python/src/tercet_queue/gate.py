@@ -2,11 +2,20 @@
 
 The other messages would lose a delivery with it. So a closed gate admits no receive,
 and the message starts once all receives and all other jobs have ended.
+
+That wait is bounded. Each one in vain doubles the next, which therefore outlasts the
+running jobs in the end. A rest follows it, so that the worker receives for most of the
+time.
 """
 
+import math
 import threading
+import time
 
 from .jobs import Jobs
+
+FIRST_WAIT_SECONDS_MAX = 60  # it is otherwise one lease
+REST_FACTOR = 3  # times the length of the wait
 
 
 class Gate:
@@ -15,6 +24,8 @@ class Gate:
         self.lock = threading.Lock()
         self.receives = 0
         self.closed = False
+        self.wait = 0  # the seconds of the current wait, or of the last if in vain
+        self.rest_until = -math.inf
 
     def enter(self) -> bool:
         """Count a receive, or return False if the gate is closed."""
@@ -27,14 +38,21 @@ class Gate:
         with self.lock:
             self.receives -= 1
 
-    def close(self) -> bool:
-        """Return False if it is closed already."""
+    def close(self, first_wait: int) -> bool:
+        """Return False if it is closed already, or rests while a job runs."""
+        jobs_run = any(len(jobs.running) > len(jobs.stuck()) for jobs in self.jobs)
         with self.lock:
-            was_open, self.closed = not self.closed, True
-            return was_open
+            if self.closed or (jobs_run and time.monotonic() < self.rest_until):
+                return False
+            self.closed, self.wait = True, max(first_wait, 2 * self.wait)
+            return True
 
-    def open(self) -> None:
-        self.closed = False
+    def open(self, in_vain: bool) -> None:
+        with self.lock:
+            if not in_vain:
+                self.wait = 0
+            self.rest_until = time.monotonic() + REST_FACTOR * self.wait
+            self.closed = False
 
     def inside(self) -> int:
         """Count the receives, and the jobs that will end without another."""

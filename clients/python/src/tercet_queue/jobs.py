@@ -104,6 +104,13 @@ class Jobs:
                     self.kept.append(delivery)
                     self.add([delivery])
 
+    def postpone(self, batch: list[Delivery], delay: int) -> None:
+        """Return added messages that cannot run alone yet, unless `stop` has."""
+        with self.changed:
+            for delivery in self.unstarted.intersection(batch):
+                self.unstarted.remove(delivery)
+                self._settle(self.leases.hand_off, delivery, delay)
+
     def take_kept(self) -> Delivery | None:
         with self.changed:
             return self.kept.pop(0) if self.kept else None
@@ -244,7 +251,7 @@ class Jobs:
         self.leases.fail(delivery, delay, error)
 
     def _settle(
-        self, release: Callable[..., None], delivery: Delivery, *args: object
+        self, release: Callable[..., object], delivery: Delivery, *args: object
     ) -> None:
         self.leases.held.pop(delivery, None)
         self.settling += 1

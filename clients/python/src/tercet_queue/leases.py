@@ -78,15 +78,19 @@ class Leases:
         if not done:
             self.release(delivery, 0, "")
 
-    def hand_off(self, delivery: Delivery) -> bool:
-        """Release a message without using a delivery. The gateway cannot do that."""
+    def hand_off(self, delivery: Delivery, delay: int = 0) -> bool:
+        """Release a message without using a delivery. The gateway cannot do that.
+
+        Unlike a snooze, a handoff with a delay leaves a message marked to run alone.
+        """
+        snooze = {"Tercet-Snooze": "1"} if delay else {}
         try:
             client().request(
                 "PATCH",
                 f"{self.path}/lease/{quote(delivery.receipt, safe='')}",
                 lambda response: response["success"],
-                json={"visibilityTimeoutSeconds": 0, "release": True},
-                headers={"Vqs-Experimental-Handoff": "1"},
+                json={"visibilityTimeoutSeconds": delay, "release": True},
+                headers={"Vqs-Experimental-Handoff": "1"} | snooze,
                 timeout=3,
             )
         except TercetError as error:

@@ -485,6 +485,9 @@ func settle(gs *group.Set, g *group.Group, rc proto.Receipt, v *proto.SettleView
 		return gs.SettleCancelled(g, rc.Offset, l, v), nil
 	case v.Op == proto.Snooze:
 		gs.Snooze(g, rc.Offset, l, now+v.Visibility)
+	case v.Op == proto.HandOff && v.Visibility > 0 && gs.Store.Level >= feature.Level10:
+		gs.HandOffUntil(g, rc.Offset, l, now+v.Visibility)
+		res.Count++
 	case v.Op == proto.HandOff && l.Handoffs() < limits.HandoffsMax:
 		g.HandOff(rc.Offset, l, now)
 		res.Count++

@@ -90,6 +90,11 @@ func (gs *Set) RetryNow(g *Group, off uint64, l *Lease) {
 // Snooze ends a lease without counting a failure, and makes the message wait until the given time.
 func (gs *Set) Snooze(g *Group, off uint64, l *Lease, until int64) {
 	l.forgetExpiredLeases()
+	gs.HandOffUntil(g, off, l, until)
+}
+
+// HandOffUntil is Snooze for a message whose handler has not run.
+func (gs *Set) HandOffUntil(g *Group, off uint64, l *Lease, until int64) {
 	switch {
 	case !g.awaitsSeek(off) && g.parksBefore(off, l, until):
 		g.Exhaust(off, l, gs.Store.Stamp.Cluster, proto.ParkExpired)
