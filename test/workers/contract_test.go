@@ -31,8 +31,6 @@ type program struct {
 	parsesJSON bool
 	// cancels is set if a running handler can be cancelled, which ends its request.
 	cancels bool
-	// countsHandoffs is set if the handler gets the protocol's delivery count, which includes snoozes and handoffs.
-	countsHandoffs bool
 	// previewByOption is set if the preview's name is an option, for which empty means production.
 	previewByOption bool
 	// plainSDK is set for the unmodified SDK, which neither retries nor reads TERCET_CA.

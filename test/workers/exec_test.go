@@ -35,7 +35,7 @@ func init() {
 				"TERCET_SERVER=" + harness.FreeAddr(t), // TERCET_URL overrides it
 			},
 			worker: []string{"sh", "-c", execWorker}, sender: []string{"sh", "-c", execSender},
-			cancels: true, countsHandoffs: true,
+			cancels: true,
 		}
 	}
 }

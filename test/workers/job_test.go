@@ -29,7 +29,7 @@ func snoozedJob(r *rig) {
 		r.next().fail("snooze")
 	}
 	last := r.next()
-	if last.count != 1 && !r.countsHandoffs {
+	if last.count != 1 {
 		r.Errorf("after two snoozes the handler sees delivery %d", last.count)
 	}
 	if g := r.awaitState(id, "leased"); g.LastError != "" {

@@ -605,7 +605,7 @@ func (a *app) execProcess(ctx context.Context, o *receiveOptions, topic string, 
 		"TERCET_MESSAGE_HEADERS="+strings.TrimSpace(encoded.String()), "TERCET_SCHEDULE_DUE="+d.Header.Get(wire.HeaderScheduleDue),
 		"TERCET_MESSAGE_ID="+d.ID, "TERCET_TOPIC="+topic, "TERCET_GROUP="+o.group,
 		"TERCET_MESSAGE_KEY="+cmp.Or(d.Header.Get(wire.HeaderKey), d.Header.Get(wire.HeaderConcurrencyKey)),
-		"TERCET_DELIVERY_COUNT="+strconv.FormatUint(uint64(d.Count), 10), "TERCET_CONTENT_TYPE="+d.ContentType)
+		"TERCET_DELIVERY_COUNT="+strconv.Itoa(worker.Attempts(d)), "TERCET_CONTENT_TYPE="+d.ContentType)
 	cmd.WaitDelay = execPatience
 	return cmd
 }
