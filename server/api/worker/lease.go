@@ -62,7 +62,7 @@ func (r *run) process(handlers context.Context, m *api.Delivery) {
 
 // fail releases a message for a retry after the delay, or rejects it if the failure is final.
 func (w *Worker) fail(ctx context.Context, m *api.Delivery, delay time.Duration, failure error) error {
-	w.Log.Warn("tercet: handler failed", "id", m.ID, "attempt", m.Count, "error", failure)
+	w.Log.Warn("tercet: handler failed", "id", m.ID, "attempt", Attempts(m), "error", failure)
 	reason := failure.Error()
 	reason = strings.ToValidUTF8(reason[:min(len(reason), limits.ReasonBytesMax)], "")
 	return withinExpiry(m, delay, func(delay time.Duration) error {
