@@ -161,6 +161,12 @@ func TestAPI(t *testing.T) {
 				t.Errorf("%s: %q, want %q", query, got, want)
 			}
 		}
+		for _, order := range []string{"name", "backlog", "storedBytes"} {
+			rows := call[list](s, "root", "GET", "/v1/console/topics?search=orders&offset=1&sort="+order, "").Rows
+			if len(rows) != 1 || rows[0].StoredBytes == 0 {
+				t.Errorf("the second topic by %s has no size: %+v", order, rows)
+			}
+		}
 		binary := call[list](s, "root", "GET", "/v1/console/topics?limit=1", "").Rows[0]
 		if got := call[topicResponse](s, "root", "GET", "/v1/console/topics/"+binary.TopicPath, "").Topic; got.TopicPath != "a%2F%FF%20%26" || got.State != stateNoGroups {
 			t.Errorf("a name that is not UTF-8: %+v", got)

@@ -149,9 +149,11 @@ type list struct {
 	Rows  []row `json:"rows"`
 }
 
-func (l *listing) list(entries []entry) list {
-	out := list{Total: len(entries), Rows: []row{}}
-	for _, e := range l.page(entries) {
+func (l *listing) list(entries []entry) list { return listOf(l.page(entries), len(entries)) }
+
+func listOf(page []entry, total int) list {
+	out := list{Total: total, Rows: []row{}}
+	for _, e := range page {
 		out.Rows = append(out.Rows, e.row())
 	}
 	return out
@@ -170,14 +172,13 @@ func (c *Console) serveTopics(call *server.Call) (any, error) {
 			entries = append(entries, entry{topic: t})
 		}
 	}
-	sized := entries
-	if l.sort != "storedBytes" {
-		sized = l.page(entries)
+	if l.sort == "storedBytes" {
+		err = c.addSizes(entries)
+		return l.list(entries), err
 	}
-	if err := c.addSizes(sized); err != nil {
-		return nil, err
-	}
-	return l.list(entries), nil
+	page := l.page(entries)
+	err = c.addSizes(page)
+	return listOf(page, len(entries)), err
 }
 
 // addSizes replaces each entry's topic with a copy that has StoredBytes set. The sampler omits sizes, because they need store reads.
