@@ -15,6 +15,7 @@ import (
 
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/sys/descriptors"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -150,8 +151,13 @@ func (f *forming) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		// 429 is understood by every operation: nothing happened, come again.
 		h.Set("Content-Type", wire.MediaJSON)
 		h.Set("Retry-After", "1")
-		w.WriteHeader(http.StatusTooManyRequests)
 		info := e.Code.Info()
-		_ = json.NewEncoder(w).Encode(wire.Error{Error: e.Text(), Code: info.Name, Outcome: "none", Hint: cmp.Or(e.Hint, info.Hint)})
+		refusal := wire.Error{Error: e.Text(), Code: info.Name, Outcome: "none", Hint: cmp.Or(e.Hint, info.Hint)}
+		if id := r.Header.Get(wire.HeaderRequestID); request.ValidID(id) {
+			refusal.RequestID = id
+			h.Set(wire.HeaderRequestID, id)
+		}
+		w.WriteHeader(http.StatusTooManyRequests)
+		_ = json.NewEncoder(w).Encode(refusal)
 	}
 }

@@ -34,11 +34,15 @@ func TestForming(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		req.Header.Set(wire.HeaderRequestID, "mine")
 		resp, err := client.Do(req)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer resp.Body.Close()
+		if id := resp.Header.Get(wire.HeaderRequestID); resp.StatusCode == http.StatusTooManyRequests && id != "mine" {
+			t.Errorf("the refusal has the request ID %q", id)
+		}
 		body, err := io.ReadAll(resp.Body)
 		if err != nil {
 			t.Fatal(err)
@@ -55,7 +59,7 @@ func TestForming(t *testing.T) {
 		}
 		code, body := get(http.MethodPost, base+"/api/v3/topic/orders")
 		var e wire.Error
-		if err := json.Unmarshal([]byte(body), &e); err != nil || code != 429 || e.Code != "no_leader" || e.Outcome != "none" {
+		if err := json.Unmarshal([]byte(body), &e); err != nil || code != 429 || e.Code != "no_leader" || e.Outcome != "none" || e.RequestID != "mine" {
 			t.Errorf("send: %d %q, %v", code, body, err)
 		}
 	}
