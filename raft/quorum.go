@@ -116,7 +116,8 @@ func (q quorumView) health(inSync, intended int) (Health, string) {
 		return Electing, "a leader election is in progress; it usually takes up to two seconds"
 	case len(q.lostVoters) > 0:
 		return Degraded, "unreachable: " + strings.Join(q.lostVoters, ", ") +
-			"; start the node, or if its data is lost run: " + shell.Command("tercet cluster replace %s", q.lostVoters[0])
+			"; start the node, or if its data is lost run: " + shell.Command("tercet cluster replace %s", q.lostVoters[0]) +
+			"; or, if the cluster was set up from a directory: " + shell.Command("tercet cluster replace %s --dir DIR", q.lostVoters[0])
 	case q.voters < intended && len(q.cutOff) > 0:
 		return Degraded, strings.Join(q.cutOff, "; ") + "; check that it runs, and open that port to the other nodes"
 	case q.voters < intended:

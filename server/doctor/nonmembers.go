@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -24,8 +25,11 @@ func checkNonMembers(f *Facts, report report) {
 		members = append(members, n.ID)
 		maps.DeleteFunc(failed, func(url string, _ error) bool { return url == n.URL || strings.HasSuffix(url, "://"+n.HTTP) })
 	}
-	const fix = "add that node with `tercet cluster add NODE` (docs/operating.md#add-or-remove-a-node), or take its URL out of --server; " +
+	fix := "add that node with `tercet cluster add NODE` (docs/operating.md#add-or-remove-a-node), or take its URL out of --server; " +
 		"`peers` counts only with an empty data directory"
+	if len(members) < f.Cluster.IntendedZones { // the URL may be that of a node which is being replaced
+		fix = cmp.Or(f.Cluster.Hint, missingFix)
+	}
 	for _, url := range slices.Sorted(maps.Keys(failed)) {
 		status := Warning
 		if len(members) == 1 || errors.Is(failed[url], errs.Of(errs.NoLeader)) {

@@ -30,3 +30,13 @@ func TestNonMembers(t *testing.T) {
 		}
 	}
 }
+
+func TestNonMemberDuringAReplacement(t *testing.T) {
+	cluster := wire.Cluster{IntendedZones: 3, Hint: "the cluster waits for n3 to join"}
+	facts := &Facts{Cluster: cluster, Nodes: make([]Node, 2), FailedURLs: map[string]error{"http://n3:7300": io.EOF}}
+	var got string
+	checkNonMembers(facts, func(_ Status, _, fix string) { got = fix })
+	if got != cluster.Hint {
+		t.Errorf("the fix is %q, want the cluster's own", got)
+	}
+}

@@ -83,7 +83,7 @@ func checkOpenFiles(f *Facts, report report) string {
 	// Go sets the soft limit to one below the hard limit.
 	f.require(report, selector{name: "process_max_fds"}, func(limit float64) bool { return limit < openFilesMin-1 },
 		fmt.Sprintf("the limit on open files of %%s is below %d", openFilesMin),
-		"raise LimitNOFILE in the systemd unit, or the container's ulimit")
+		"raise LimitNOFILE in the systemd unit, or the hard limit of the host or container (ulimit -Hn)")
 	return fmt.Sprintf("the limit is at least %d", openFilesMin)
 }
 
@@ -93,7 +93,7 @@ func checkScrapes(f *Facts, report report) string {
 	case f.Time.Sub(time.Unix(int64(at), 0)) <= scrapeAgeMax:
 	case complete:
 		report(Failure, "nothing has scraped /metrics/topics in the last "+roughly(scrapeAgeMax)+", so no alert on groups can fire",
-			"add the scrape jobs and alerts of deploy/prometheus")
+			"add the scrape jobs and alerts of deploy/prometheus, which the packages install in /usr/share/tercet")
 	default:
 		report(Unchecked, "scrape /metrics/topics; not every node reports whether something does", "")
 	}
