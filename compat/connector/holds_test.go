@@ -114,6 +114,7 @@ func TestOnlyAFailedWriteReturnsPops(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t, config{})
+			w.connector.ConfirmOnlyByCommands() // an election can put over a second between the pop's reply and the next
 			c, p := w.dial()
 			w.popUnseen(c, p)
 			c.send(append(test.lines, "PING last")...)
