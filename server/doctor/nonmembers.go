@@ -1,7 +1,6 @@
 package doctor
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -27,8 +26,8 @@ func checkNonMembers(f *Facts, report report) {
 	}
 	fix := "add that node with `tercet cluster add NODE` (docs/operating.md#add-or-remove-a-node), or take its URL out of --server; " +
 		"`peers` counts only with an empty data directory"
-	if len(members) < f.Cluster.IntendedZones { // the URL may be that of a node which is being replaced
-		fix = cmp.Or(f.Cluster.Hint, missingFix)
+	if len(members) < f.Cluster.IntendedZones { // checkNodes says how the missing zone comes back
+		fix = "if that node is being replaced, this ends when it has joined; otherwise correct its URL in --server"
 	}
 	for _, url := range slices.Sorted(maps.Keys(failed)) {
 		status := Warning

@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"io"
+	"strings"
 	"testing"
 
 	"tercet.dev/tercet/internal/errs"
@@ -36,7 +37,7 @@ func TestNonMemberDuringAReplacement(t *testing.T) {
 	facts := &Facts{Cluster: cluster, Nodes: make([]Node, 2), FailedURLs: map[string]error{"http://n3:7300": io.EOF}}
 	var got string
 	checkNonMembers(facts, func(_ Status, _, fix string) { got = fix })
-	if got != cluster.Hint {
-		t.Errorf("the fix is %q, want the cluster's own", got)
+	if !strings.Contains(got, "being replaced") || !strings.Contains(got, "--server") || strings.Contains(got, cluster.Hint) {
+		t.Errorf("the fix is %q, want one for a replacement and for a wrong URL, without the hint that another check gives", got)
 	}
 }
