@@ -60,3 +60,34 @@ func TestResetDateFindsTheJumpAndKeepsSeeksExact(t *testing.T) {
 		want(t, "the first message", string(d[0].Body), body)
 	}
 }
+
+// Retention stands still during an outage, so the date on which a message expires moves. Level 9 keeps its result, for replay.
+func TestReportedExpiryMovesWithAnOutage(t *testing.T) {
+	for _, c := range []struct {
+		level         uint32
+		outage, moved int64
+	}{
+		{feature.Level9, dayMs, 0},
+		{feature.Level10, dayMs, dayMs},
+		{feature.Level10, proto.DateSkewMax, 0},
+	} {
+		l := openBacklog(t, c.level, Options{}, proto.GroupSettings{})
+		expiry := l.now.Wall + time.Hour.Milliseconds() + c.moved
+		l.do(&proto.Publish{Topic: "t", Messages: []proto.NewMessage{{Retention: time.Hour}, {Retention: time.Hour, Delay: time.Minute}}})
+		l.restart()
+		l.now.Wall += c.outage
+		l.do(&proto.Tick{})
+		a, err := l.e.Query(proto.Query{Kind: proto.QueryDelayed, Topic: "t", Max: 1})
+		if err != nil {
+			t.Fatal(err)
+		}
+		want(t, "while it is delayed", a.Messages[0].ExpiresAt, expiry)
+		l.elapse(time.Minute)
+		ds, _ := l.take(2)
+		want(t, "deliveries", len(ds), 2)
+		for _, d := range ds {
+			want(t, "in a delivery", d.ExpiresAt, expiry)
+			want(t, "in a refused extension", l.settle(proto.Settle{Op: proto.Extend, Visibility: time.Hour}, d).ExpiresAt, expiry)
+		}
+	}
+}

@@ -147,7 +147,7 @@ func TestReleasedTailOpens(t *testing.T) {
 func forgetInexact(r release, responses map[string]any) {
 	fields := []string{
 		"storedBytes",                  // an estimate, which depends on the node's checkpoints
-		"expiresAt", "parkedExpiresAt", // a dead letter's is converted from cluster time, so it moves by the downtime
+		"expiresAt", "parkedExpiresAt", // converted from cluster time, so they move by the downtime
 	}
 	switch r.level {
 	case feature.Level2: // these included removed and expired messages

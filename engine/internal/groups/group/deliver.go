@@ -80,7 +80,7 @@ func (gs *Set) ExpiredRouted(g *Group, id proto.MessageID, now int64) (*block.Bl
 func (gs *Set) DeliveryAt(t *topic.Topic, g *Group, b *block.Block, i uint32) proto.Delivery {
 	d := proto.Delivery{
 		ID:     b.ID(gs.Store.Config.Shard, i),
-		Stream: b.StreamOf(i), PublishedAt: b.PublishedWall(i), ExpiresAt: b.WallExpiry(i),
+		Stream: b.StreamOf(i), PublishedAt: b.PublishedWall(i), ExpiresAt: b.WallExpiry(&gs.Store.State, i),
 		Receipt: proto.Receipt{Shard: gs.Store.Config.Shard, Topic: t.Inc, Offset: b.Base + uint64(i)},
 	}
 	if g != nil {
@@ -95,7 +95,7 @@ func (gs *Set) delivery(b *block.Block, i uint32, g *Group, l *Lease) proto.Deli
 		ID:      b.ID(gs.Store.Config.Shard, i),
 		Receipt: proto.Receipt{Shard: gs.Store.Config.Shard, Topic: g.Topic.Inc, Group: g.Inc, Offset: off, Epoch: l.epoch},
 		Stream:  b.StreamOf(i), Count: l.count,
-		PublishedAt: b.PublishedWall(i), ExpiresAt: b.WallExpiry(i), LeaseUntil: gs.Store.Stamp.Wall + l.deadline - l.deliveredAt,
+		PublishedAt: b.PublishedWall(i), ExpiresAt: b.WallExpiry(&gs.Store.State, i), LeaseUntil: gs.Store.Stamp.Wall + l.deadline - l.deliveredAt,
 	}
 }
 

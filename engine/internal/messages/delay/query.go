@@ -23,12 +23,11 @@ func (dq *Set) DelayedMessage(t *topic.Topic, id proto.MessageID, now int64) (d 
 }
 
 func (dq *Set) delayedDelivery(t *topic.Topic, run *block.RefRun) proto.Delivery {
-	d := proto.Delivery{ID: proto.MessageID{Shard: dq.Store.Config.Shard, Index: run.Index, Pos: run.Pos, Kind: proto.KindDelayed}, PublishedAt: run.Wall,
-		Receipt: proto.Receipt{Shard: dq.Store.Config.Shard, Topic: t.Inc}}
-	if run.Retention != 0 {
-		d.ExpiresAt = block.ExpiryAfter(run.Wall, run.Retention)
+	return proto.Delivery{
+		ID:          proto.MessageID{Shard: dq.Store.Config.Shard, Index: run.Index, Pos: run.Pos, Kind: proto.KindDelayed},
+		PublishedAt: run.Wall, ExpiresAt: run.Retention.WallExpiry(&dq.Store.State, proto.Stamp{Cluster: run.Cluster, Wall: run.Wall}),
+		Receipt: proto.Receipt{Shard: dq.Store.Config.Shard, Topic: t.Inc},
 	}
-	return d
 }
 
 // A Page is part of the list of a topic's delayed messages. Their LeaseUntil is the due time.

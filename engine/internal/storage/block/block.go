@@ -94,11 +94,8 @@ func (b *Block) ExpiresLikePrevious(i uint32) bool {
 }
 
 // WallExpiry returns the i-th message's expiry in wall time, as reported to clients, or 0 if it never expires.
-func (b *Block) WallExpiry(i uint32) int64 {
-	if r := b.RetentionAt(i); r != 0 {
-		return ExpiryAfter(b.PublishedWall(i), r)
-	}
-	return 0
+func (b *Block) WallExpiry(s *store.State, i uint32) int64 {
+	return b.RetentionAt(i).WallExpiry(s, proto.Stamp{Cluster: b.PublishedAt(i), Wall: b.PublishedWall(i)})
 }
 
 // PublishedAt is the cluster time at which the i-th message was published.

@@ -4,7 +4,9 @@ import (
 	"math"
 	"time"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/engine/proto"
 )
 
@@ -43,4 +45,17 @@ func ExpiryAfter(published int64, retention Retention) int64 {
 		return order.Never
 	}
 	return published + int64(retention.Seconds())*1000
+}
+
+// WallExpiry returns the date on which a message expires, or 0 if it never does. That is its timestamp plus the retention,
+// unless an outage or a step of the date has moved it by more than the clocks may differ.
+func (r Retention) WallExpiry(s *store.State, published proto.Stamp) int64 {
+	if r == 0 {
+		return 0
+	}
+	planned, actual := ExpiryAfter(published.Wall, r), s.WallWhen(ExpiryAfter(published.Cluster, r))
+	if s.Level >= feature.Level10 && store.Distance(planned, actual) > proto.DateSkewMax {
+		return actual
+	}
+	return planned
 }

@@ -106,7 +106,7 @@ func (s *State) NoteWall(from int64) {
 // outage of the whole cluster, which moves them to a later wall time.
 func (s *State) WallAt(cluster int64) int64 { return s.Stamp.Wall + cluster - s.Stamp.Cluster }
 
-// WallWhen converts the cluster time of a past event to the wall time at which it happened.
+// WallWhen converts the cluster time of a past event to the wall time at which it happened. A future one gets the last recorded offset.
 func (s *State) WallWhen(cluster int64) int64 {
 	if len(s.Walls) == 0 {
 		return s.WallAt(cluster)
