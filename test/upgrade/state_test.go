@@ -233,34 +233,39 @@ func normalize(v any) any {
 // compare fails the test unless the node still returns the recorded responses. New fields are allowed.
 func (d *dataset) compare(s *session) {
 	s.t.Helper()
+	level := featureLevel(s)
 	for _, request := range slices.Sorted(maps.Keys(d.Responses)) {
-		for _, difference := range differences("", d.Responses[request], s.observe(request)) {
+		for _, difference := range differences(level, "", d.Responses[request], s.observe(request)) {
 			s.t.Errorf("%s: %s: %s", s.node.ID, request, difference)
 		}
 	}
 }
 
-// differences lists where got lacks or changes something of want.
-func differences(path string, want, got any) (all []string) {
+// differences lists where got, from a cluster at a feature level, lacks or changes something of want.
+func differences(level int, path string, want, got any) (all []string) {
 	switch want := want.(type) {
 	case map[string]any:
 		if got, ok := got.(map[string]any); ok {
 			for key := range want {
-				all = append(all, differences(path+"."+key, want[key], got[key])...)
+				all = append(all, differences(level, path+"."+key, want[key], got[key])...)
 			}
 			return all
 		}
 	case []any:
 		if got, ok := got.([]any); ok && len(got) == len(want) {
 			for i := range want {
-				all = append(all, differences(fmt.Sprintf("%s[%d]", path, i), want[i], got[i])...)
+				all = append(all, differences(level, fmt.Sprintf("%s[%d]", path, i), want[i], got[i])...)
 			}
 			return all
 		}
 	default:
 		// Levels below 10 cannot tell a `park` that is off from one that is not set.
 		unset := strings.HasSuffix(path, ".park") && (want == false && got == nil || want == "no" && got == "default")
-		if want == got || unset {
+		// From level 10, a message's expiry includes the time for which the cluster was down.
+		was, _ := time.Parse(time.RFC3339, fmt.Sprint(want))
+		is, _ := time.Parse(time.RFC3339, fmt.Sprint(got))
+		postponed := level >= feature.Level10 && strings.HasSuffix(path, ".expiresAt") && is.After(was) && is.After(time.Now())
+		if want == got || unset || postponed {
 			return nil
 		}
 	}
