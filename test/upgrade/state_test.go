@@ -152,6 +152,14 @@ func populate(s *session, name string) *dataset {
 
 // record stores the node's responses to requests that show the whole dataset and change nothing.
 func (d *dataset) record(s *session) {
+	// A release may answer an advance of its clock before it has moved the messages that became due.
+	harness.Until(s.t, time.Minute, "the due message", func() error {
+		list := decode[struct{ Messages []any }](s.t, s.call(d.expand("GET /v1/topics/$delayed/messages?state=delayed"), ""))
+		if len(list.Messages) > 2 {
+			return fmt.Errorf("still delayed: %v", list.Messages)
+		}
+		return nil
+	})
 	requests := []string{
 		"GET /v1/topics/$orders/groups/billing?rates=false", "GET /v1/topics/$failing/groups/g/parked", "GET /v1/topics/$delayed/messages?state=delayed",
 		"GET /v1/topics/$orders/messages?group=billing&state=leased", "GET /v1/topics/$orders/messages?group=billing&state=waiting",
