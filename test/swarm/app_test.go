@@ -341,6 +341,9 @@ func (a *app) poll(x args) (n int, ok bool) {
 			return 0, true
 		}
 		a.leased(g, messages[i], began, r.Visibility)
+		if r.ID != "" && g.pushed {
+			g.fate(messages[i]).lease = 0 // it may have taken over from a routing-only push, whose failure ends the lease
+		}
 		a.placed(g, messages[i], i, d.Count)
 		a.attempted(g, messages[i])
 	}
