@@ -147,7 +147,7 @@ race-compat:
 	$(GOTEST) -race -short -p 1 -tags integration ./compat/...
 	$(GOTEST) -race -short -run "$$(.ci/tier concurrent)" ./engine
 
-lint: ## golangci-lint, which includes go vet, and the console's linter and type checker
+lint: ## golangci-lint, which includes go vet, test/ifinit, and the console's linter and type checker
 	.ci/lint
 
 apidiff: ## check the public Go API against the last release
