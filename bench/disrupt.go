@@ -176,7 +176,8 @@ func (d Disruption) fault(s *Subject, victim string, load time.Duration) FaultDo
 }
 
 func disrupt(ctx context.Context, s *Subject, d Disruption, f FaultDone, watch *gapWatch) error {
-	if syncutil.Sleep(ctx, f.At); ctx.Err() != nil {
+	syncutil.Sleep(ctx, f.At)
+	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 	pids := s.Pids()

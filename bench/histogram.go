@@ -138,7 +138,8 @@ type recorder struct {
 
 func (r *recorder) record(d time.Duration) {
 	r.some[r.n] = d
-	if r.n++; r.n == len(r.some) {
+	r.n++
+	if r.n == len(r.some) {
 		r.flush()
 	}
 }

@@ -178,7 +178,8 @@ type replyChecker struct {
 // reply checks one reply to XADD or WAIT.
 func (j *replyChecker) reply(_ int, v respValue) error {
 	if v.kind == ':' {
-		if j.replicas = v.n; j.replicas < int64(j.d.WaitReplicas) {
+		j.replicas = v.n
+		if j.replicas < int64(j.d.WaitReplicas) {
 			return errs.New(errs.OutcomeUnknown, "WAIT confirmed %d of %d replicas", j.replicas, j.d.WaitReplicas)
 		}
 		return nil

@@ -86,7 +86,8 @@ func NewLedger() *Ledger {
 func (l *Ledger) Acknowledged(s Stamp) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.acknowledged[s]++; l.acknowledged[s] == 1 && l.found[s] == 0 {
+	l.acknowledged[s]++
+	if l.acknowledged[s] == 1 && l.found[s] == 0 {
 		l.missing++
 	}
 }
@@ -95,7 +96,8 @@ func (l *Ledger) Acknowledged(s Stamp) {
 func (l *Ledger) Found(s Stamp) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.found[s]++; l.found[s] == 1 && l.acknowledged[s] > 0 {
+	l.found[s]++
+	if l.found[s] == 1 && l.acknowledged[s] > 0 {
 		l.missing--
 	}
 }

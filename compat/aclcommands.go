@@ -225,7 +225,8 @@ func cmdACLDelUser(c *conn, a [][]byte) {
 			ctx, cancel := c.requestContext()
 			var gone bool
 			gone, err = deleteUser(ctx, c.s.backend, string(a[i]))
-			if cancel(); gone {
+			cancel()
+			if gone {
 				n++
 				c.logAudit("acl|deluser", strconv.Quote(string(a[i])))
 			}

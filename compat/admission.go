@@ -95,7 +95,8 @@ func (a *admission) alone(spec *command.Spec) bool {
 // await waits for the lease, and returns the error reply if that fails.
 func (a *admission) await() (refusal string) {
 	c := a.c
-	if c.beforeSlowWork(); a.refusal != "" {
+	c.beforeSlowWork()
+	if a.refusal != "" {
 		return a.refusal
 	}
 	c.replies.Flush()

@@ -328,7 +328,8 @@ func (c *conn) readBlocking(op *operation.Op) {
 		}
 		q := q
 		q.Wait = slice
-		if o.answer, o.err = c.s.backend.Query(waiting, q); waiting.Err() != nil {
+		o.answer, o.err = c.s.backend.Query(waiting, q)
+		if waiting.Err() != nil {
 			o.err = nil // the read changes nothing, so treat an interrupted one as empty
 		}
 		return o
@@ -373,7 +374,8 @@ func (c *conn) readGroup(op *operation.Op) {
 		if o.err == nil && o.reply.Code == errs.UnsettledLimit {
 			// The group reached its limit of unacknowledged entries at some point during the wait. Read again, and report that error only
 			// if it still applies.
-			if o.reply = (raft.Reply{}); waiting.Err() == nil && (claim == nil || op.Block > 0 && time.Since(begun) >= op.Block) {
+			o.reply = (raft.Reply{})
+			if waiting.Err() == nil && (claim == nil || op.Block > 0 && time.Since(begun) >= op.Block) {
 				o.reply, o.err = c.s.backend.Propose(ctx, raft.Proposal{Command: cmd, Tag: tag})
 			}
 		}

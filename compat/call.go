@@ -89,7 +89,8 @@ func rowBuilder(spec *command.Spec, row *kv.Command) func(*conn, [][]byte) (oper
 // keyspace hits and misses. The operation then refers to args.
 func (c *conn) bind(op *operation.Op, spec *command.Spec, args [][]byte) {
 	if op.Call != nil {
-		if args[0] = handlers[spec.ID].name; op.Call.Writes() {
+		args[0] = handlers[spec.ID].name
+		if op.Call.Writes() {
 			op.Command = &proto.Call{DB: c.db, Args: args}
 		} else {
 			op.Query = callQuery(c.db, args)
@@ -152,7 +153,8 @@ func writeReply(w *resp.Buffer, encoded []byte) {
 		w.B = codec.Grow(w.B, len(encoded))
 	}
 	r, before := codec.Reader{Rest: encoded}, len(w.B)
-	if writeValueFrom(w, &r, 0); r.Err() != nil {
+	writeValueFrom(w, &r, 0)
+	if r.Err() != nil {
 		w.B = w.B[:before]
 		w.Error(render.ErrUnknownOutcome)
 	}

@@ -104,7 +104,8 @@ func keySearch(s *command.Spec, i int, final bool) (begin, find render.Pairs) {
 		}
 		begin, last, limit = searchStep("keyword", "keyword", "STREAMS", "startfrom", from), -1, 2
 	case final: // the last specification covers all remaining keys
-		if last = s.Last; last > 0 {
+		last = s.Last
+		if last > 0 {
 			last -= s.First + i
 		}
 	}

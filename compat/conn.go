@@ -180,7 +180,8 @@ func (c *conn) serve() {
 		if errors.Is(err, resp.ErrMemory) && c.memory.Refusal() != nil { // the reader skips the rest of the command
 			c.link.Begin()
 			c.reject(nil, render.ErrorText(c.memory.Refusal()))
-			if c.replies.EndCommand(); c.upstream == nil || !c.upstream.InTransaction() { // the upstream would commit without it
+			c.replies.EndCommand()
+			if c.upstream == nil || !c.upstream.InTransaction() { // the upstream would commit without it
 				continue
 			}
 		}

@@ -173,7 +173,8 @@ func compareData(t *testing.T, ours, theirs *peer, steps []dataStep, pipeline in
 				s.inner = []step{s.step}
 			}
 			for k := range min(len(s.inner), len(a), len(b)) {
-				if alignData(s.inner[k], &a[k], &b[k]); s.inner[k][0] == "TTL" {
+				alignData(s.inner[k], &a[k], &b[k])
+				if s.inner[k][0] == "TTL" {
 					a[k].mask()
 					b[k].mask()
 				}

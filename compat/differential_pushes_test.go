@@ -178,7 +178,8 @@ func (d *pushDuel) send(of func(*couple) *peer, how sending, steps ...step) []he
 			owed[key], d.invalidations = d.cached[key] || d.tracking == "BCAST" && !told[key] && !told[allKeys], d.invalidations+1
 		}
 		for _, key := range a.invalidated {
-			if d.cached[key], told[key], owed[key] = false, true, false; key == allKeys {
+			d.cached[key], told[key], owed[key] = false, true, false
+			if key == allKeys {
 				clear(d.cached)
 				clear(owed)
 			}

@@ -413,7 +413,8 @@ func (g *generator) command() step {
 	}
 	n := g.r.IntN(total)
 	for _, m := range makers {
-		if n -= m.weight; n < 0 {
+		n -= m.weight
+		if n < 0 {
 			return m.make()
 		}
 	}

@@ -70,7 +70,8 @@ func (c *conn) register() {
 	if len(b.by) == 0 {
 		var ctx context.Context
 		ctx, b.stopFollowing = context.WithCancel(s.ctx)
-		if b.by = map[*conn]*tracker{}; s.keys != nil {
+		b.by = map[*conn]*tracker{}
+		if s.keys != nil {
 			s.wg.Go(func() { s.keys.FollowCommits(ctx) })
 		}
 	}
@@ -87,7 +88,8 @@ func (b *trackers) list() []*conn {
 func (b *trackers) remove(c *conn) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if delete(b.by, c); len(b.by) == 0 {
+	delete(b.by, c)
+	if len(b.by) == 0 {
 		b.stopFollowing()
 	}
 	b.count.Store(int64(len(b.by)))
@@ -148,7 +150,8 @@ func (k *tracker) changedAll() {
 func (k *tracker) send(keys []string) {
 	c, to := k.c, k.c
 	if k.redirect != 0 {
-		if to = c.s.clients.get(k.redirect); to == nil {
+		to = c.s.clients.get(k.redirect)
+		if to == nil {
 			if c.desc.isV3() {
 				w := resp.Buffer{V3: true}
 				w.Push(2)
@@ -212,7 +215,8 @@ func (c *conn) track(commands ...queued) {
 		}
 		access, h := tracking.Write, &handlers[q.spec.ID]
 		if caches && (q.spec.Is(command.ReadOnly) || isEval(q.spec)) {
-			if access = tracking.Read; q.spec.Group == "stream" && !t.bcast {
+			access = tracking.Read
+			if q.spec.Group == "stream" && !t.bcast {
 				access = tracking.Volatile // expiry and XREADGROUP change a stream unreported
 			}
 			if t.tracker == nil {

@@ -44,7 +44,8 @@ func short(s string) string {
 func (c *client) wantLarge(what, got, want string) {
 	c.t.Helper()
 	// reply writes | for each CR LF, in values too.
-	if want = strings.ReplaceAll(want, "\r\n", "|"); got != want {
+	want = strings.ReplaceAll(want, "\r\n", "|")
+	if got != want {
 		c.t.Errorf("%s\n got %s\nwant %s", what, short(got), short(want))
 	}
 }

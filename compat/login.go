@@ -17,7 +17,8 @@ func (c *conn) needsLogin() bool { return !c.authenticated && !c.anonymous.Load(
 func (c *conn) beforeLogin(spec *command.Spec, args [][]byte) (refusal string) {
 	switch {
 	case c.sentinelOnly && c.s.opts.AnonymousSentinel:
-		if refusal = c.s.sentinel.RefuseAnonymous(spec.Name, args, c.subs.count()); refusal == "" {
+		refusal = c.s.sentinel.RefuseAnonymous(spec.Name, args, c.subs.count())
+		if refusal == "" {
 			c.anonymous.Store(true)
 		}
 	case !spec.Is(command.NoAuth):
@@ -76,7 +77,8 @@ func cmdHello(c *conn, a [][]byte) {
 		c.w.V3 = proto == 3
 		c.desc.set(func(d *description) { d.proto = proto })
 	}
-	if proto = 2; c.w.V3 {
+	proto = 2
+	if c.w.V3 {
 		proto = 3
 	}
 	fields := []any{"server", "valkey", "version", valkeyVersion, "proto", proto, "id", c.id, "mode", modeOf(c)}

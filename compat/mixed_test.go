@@ -120,7 +120,8 @@ func TestPipelinedMessagesFollowTheirWritesInOrder(t *testing.T) {
 		}
 		if written < i {
 			_, value, _ := strings.Cut(reader.do("GET", "n"), "|")
-			if written, _ = strconv.Atoi(value); written < i {
+			written, _ = strconv.Atoi(value)
+			if written < i {
 				t.Fatalf("message %d arrived after %d writes", i, written)
 			}
 		}

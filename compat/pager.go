@@ -40,7 +40,8 @@ func (p pager) read(q proto.Query) (proto.Answer, error) {
 		if err != nil {
 			return proto.Answer{}, err
 		}
-		if q.Max = bound; unbounded || bound >= limits.TransactionBytesMax {
+		q.Max = bound
+		if unbounded || bound >= limits.TransactionBytesMax {
 			q.Max = limits.TransactionBytesMax
 		}
 	}

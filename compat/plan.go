@@ -144,7 +144,8 @@ func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation.Op, stal
 	}
 	var heldKeys []byte
 	if !blocks(op) { // conn.pop selects them itself, again whenever the setting changes
-		if heldKeys = c.heldKeys(c.s.holder.Setting.Current(), op.Call, args); heldKeys != nil {
+		heldKeys = c.heldKeys(c.s.holder.Setting.Current(), op.Call, args)
+		if heldKeys != nil {
 			e &^= pipeline.Scriptable
 		}
 	}

@@ -98,7 +98,8 @@ func (c *conn) tryPop(row *kv.Command, call *proto.Call, timeout time.Duration) 
 	p := &blockedPop{row: row, call: call, tag: c.link.TagWait(), memory: c.memory, patterns: c.s.holder.Setting.Current()}
 	proposed := proto.BlockingCall{Call: *call}
 	var hold *held.Pop
-	if p.heldKeys = c.heldKeys(p.patterns, row, call.Args); p.heldKeys != nil {
+	p.heldKeys = c.heldKeys(p.patterns, row, call.Args)
+	if p.heldKeys != nil {
 		var ok bool
 		if hold, ok = c.hold(&proposed.Call, p.heldKeys); !ok {
 			return woken
@@ -109,7 +110,8 @@ func (c *conn) tryPop(row *kv.Command, call *proto.Call, timeout time.Duration) 
 	switch done := closed(p.done); {
 	case !done && !p.decided.Swap(true), done && p.empty():
 		p.cancel()
-		if hold.Result(errs.OK, nil, nil); ended != reconfigured {
+		hold.Result(errs.OK, nil, nil)
+		if ended != reconfigured {
 			c.finishWait(ended)
 		}
 		return ended
@@ -144,7 +146,8 @@ func (s *Server) startPop(p *blockedPop, g *grant, cmd []byte, timeout time.Dura
 		// An overloaded node may return an empty result before the timeout, so repeat the pop until the timeout has passed.
 		for again = again && !p.decided.Swap(true); again; again = time.Now().Before(until) && !closed(p.stop) {
 			pop := raft.Proposal{Command: cmd, Wait: max(time.Until(until), time.Millisecond), Stop: p.stop, Reserve: p.reserve, Origin: by, Tag: p.tag}
-			if p.reply, p.err = s.backend.Propose(ctx, pop); !p.empty() {
+			p.reply, p.err = s.backend.Propose(ctx, pop)
+			if !p.empty() {
 				return
 			}
 		}
@@ -169,7 +172,8 @@ func (c *conn) awaitPop(p *blockedPop, timeout time.Duration) ending {
 	ended := b.next()
 	for ; ended == reconfigured; ended = b.next() {
 		current := c.s.holder.Setting.Current()
-		if b.replaced = current.Replaced; !slices.Equal(c.heldKeys(current, p.row, p.call.Args), p.heldKeys) {
+		b.replaced = current.Replaced
+		if !slices.Equal(c.heldKeys(current, p.row, p.call.Args), p.heldKeys) {
 			break
 		}
 	}

@@ -88,7 +88,8 @@ func (r *readRun) answerLast() {
 			}
 		}
 		stuck := r.next < len(r.commands) && len(c.w.B) < runReplyBytes
-		if c.replies.Emit(); stuck {
+		c.replies.Emit()
+		if stuck {
 			c.replies.FlushSoon()
 			r.query()
 		}
@@ -111,7 +112,8 @@ func (r *readRun) answerAtomically(commands []queued) bool {
 	}
 	r.run.Stale = false
 	c.w.Array(len(commands))
-	if r.readLocally(atomicReplyBytes); r.next < len(commands) {
+	r.readLocally(atomicReplyBytes)
+	if r.next < len(commands) {
 		c.w.B = c.w.B[:0]
 		return false
 	}

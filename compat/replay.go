@@ -35,7 +35,8 @@ func (c *conn) replay(spec *command.Spec) bool {
 		c.dropQueued()
 		c.endTransaction()
 	}
-	if c.link.Settle(); r.Reply != nil {
+	c.link.Settle()
+	if r.Reply != nil {
 		c.w.Raw(r.Reply)
 	} else {
 		formatScript(&c.w, r.Outcome)

@@ -74,7 +74,8 @@ func cmdRandomKey(c *conn, a [][]byte) {
 		op, _ := c.build(spec, a)
 		c.bind(&op, spec, a)
 		answer, err := c.read(op.Query)
-		if c.formatAnswer(&answer, err, &op); tries == randomKeyTries || c.user.AllKeys() || !bytes.HasSuffix(c.w.B, null.B) {
+		c.formatAnswer(&answer, err, &op)
+		if tries == randomKeyTries || c.user.AllKeys() || !bytes.HasSuffix(c.w.B, null.B) {
 			return
 		}
 		c.w.B = c.w.B[:0]

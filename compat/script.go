@@ -104,7 +104,8 @@ func (c *conn) joinScripts(args [][]byte, e pipeline.Effects) {
 // proposeScripts sends a request to the leader, as an upload if it is large.
 func (c *conn) proposeScripts(request []byte, first uint64, n int) (raft.Reply, error) {
 	tag := func() *proto.Tag { return c.link.TagBatch(first, n, link.Scripts) }
-	if c.replies.AwaitClient(); len(request) <= staging.InlineBytesMax {
+	c.replies.AwaitClient()
+	if len(request) <= staging.InlineBytesMax {
 		reply, err := c.proposeTagged(request, nil, tag())
 		// The leader hands its own clients a reply of any size if the scripts wrote nothing. If it does
 		// not fit the budget, drop it, wait, and run them again.

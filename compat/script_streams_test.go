@@ -251,7 +251,8 @@ func TestDifferentialStreamScripts(t *testing.T) {
 		g := &generator{r: rand.New(rand.NewPCG(one, 0))}
 		steps := slices.DeleteFunc(g.sequence(250), func(s step) bool { return s[0] == "COPY" })
 		ours, theirs := dialPeer(t, addr, v3), dialPeer(t, server, v3)
-		if ours.script = callArgs; one%4 == 1 {
+		ours.script = callArgs
+		if one%4 == 1 {
 			ours.script = "redis.setresp(3) " + callArgs
 		}
 		theirs.script = ours.script

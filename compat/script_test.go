@@ -174,7 +174,8 @@ func TestScriptWakesPops(t *testing.T) {
 		reply := w.reply()
 		popped = append(popped, reply[len(reply)-1])
 	}
-	if slices.Sort(popped); string(popped) != "abc" {
+	slices.Sort(popped)
+	if string(popped) != "abc" {
 		t.Errorf("the pops got %q", popped)
 	}
 	c.want("LRANGE jobs 0 -1", "*1|$1|d")
@@ -246,7 +247,8 @@ func TestSlowScriptBlocksOnlyScripts(t *testing.T) {
 		other.check([][2]string{{"XADD s * f v", "$…"}, {"INCR n", ":…"}})
 		waitFor(t, "the script to end", func() bool { return len(reply) > 0 || other.do("SCRIPT", "KILL") == "+OK" })
 		got := <-reply
-		if killed = strings.Contains(got, "SCRIPT KILL"); !killed && !strings.Contains(got, "exceeded its limit") {
+		killed = strings.Contains(got, "SCRIPT KILL")
+		if !killed && !strings.Contains(got, "exceeded its limit") {
 			t.Fatalf("the script's reply: %s", got)
 		}
 	}

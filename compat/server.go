@@ -254,8 +254,11 @@ func New(o Options) (*Server, error) {
 	s.scripts = s.newScriptRunner()
 	if o.UsersFrom != "" {
 		s.users.Replace(o.Users, true)
-	} else if s.usersTable = s.newUsersTable(); s.peers.Transport != nil {
-		s.usersLease = access.NewLease(s.loadUsers)
+	} else {
+		s.usersTable = s.newUsersTable()
+		if s.peers.Transport != nil {
+			s.usersLease = access.NewLease(s.loadUsers)
+		}
 	}
 	var err error
 	if s.metrics, err = newMetrics(o.Registerer, s); err != nil {

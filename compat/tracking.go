@@ -102,7 +102,8 @@ func cmdClientTracking(c *conn, a [][]byte) {
 		}
 		slices.Sort(t.prefixes)
 		t.on, t.tracker, t.commands = true, old.tracker, old.commands
-		if c.tracking = t; t.bcast || t.tracker != nil {
+		c.tracking = t
+		if t.bcast || t.tracker != nil {
 			c.register()
 		}
 		c.describeTracking()

@@ -56,7 +56,8 @@ func (c *conn) queueCommand(spec *command.Spec, args [][]byte) {
 		c.reject(spec, "ERR the transaction is larger than "+itoa(int64(c.s.limits.TransactionBytes))+" bytes")
 		return
 	}
-	if t.bytes += size; t.bytes > t.taken.Bytes()+memory.FreeBytes && !c.memory.ResizeInput(&t.taken, t.bytes) {
+	t.bytes += size
+	if t.bytes > t.taken.Bytes()+memory.FreeBytes && !c.memory.ResizeInput(&t.taken, t.bytes) {
 		c.reject(spec, render.CodeText(errs.MemoryLimit))
 		return
 	}
@@ -199,8 +200,10 @@ func (c *conn) transactionEffects(t *transaction, watches, refused bool) pipelin
 	if !e.Has(pipeline.Reads | pipeline.Writes) {
 		return e | pipeline.Exclusive
 	}
-	if t.logged = c.logsMessages(t, e); t.logged && e.Has(pipeline.Publishes) {
-		if t.tally = new(pubsub.Tally); c.subs == nil { // a subscriber still waits: see plan
+	t.logged = c.logsMessages(t, e)
+	if t.logged && e.Has(pipeline.Publishes) {
+		t.tally = new(pubsub.Tally)
+		if c.subs == nil { // a subscriber still waits: see plan
 			e &^= pipeline.Publishes
 		}
 	}

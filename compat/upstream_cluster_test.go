@@ -230,7 +230,8 @@ func TestPassThroughMigration(t *testing.T) {
 				}
 				for i, w := range want {
 					got, err := readReply(p.r)
-					if got = strings.TrimSuffix(strings.ReplaceAll(got, "\r\n", "|"), "|"); err != nil {
+					got = strings.TrimSuffix(strings.ReplaceAll(got, "\r\n", "|"), "|")
+					if err != nil {
 						return err
 					} else if got != w {
 						return fmt.Errorf("client %d, reply %d: %s, want %s", n, i, got, w)

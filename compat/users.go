@@ -112,7 +112,8 @@ func (s *Server) enforceOnIdle(changed map[string]*acl.User) {
 			c.replies.Kill("permission")
 			u = nil
 		}
-		if c.revoke(u); u != nil && c.exceedsUpstream(u) {
+		c.revoke(u)
+		if u != nil && c.exceedsUpstream(u) {
 			c.replies.Kill("permission")
 		}
 	}

@@ -68,7 +68,8 @@ func (c *conn) replicas(n int64, timeout []byte) (held int64, ok bool) {
 	most := time.Duration(min(ms, waitMax)) * time.Millisecond
 	deadline := time.Now().Add(most)
 	left := func() time.Duration { return min(most, max(time.Until(deadline), time.Millisecond)) } // 0 means for ever
-	if held = max(held, c.zonesHoldingAll(n, most)); held >= n {
+	held = max(held, c.zonesHoldingAll(n, most))
+	if held >= n {
 		return held, true
 	}
 	b := c.block(left())

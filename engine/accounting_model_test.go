@@ -91,7 +91,8 @@ func (g *accountGroup) outlives(x *accountMessage) bool {
 
 func (g *accountGroup) park(x *accountMessage, at int64) {
 	o := g.owed[x]
-	if o.state = proto.StateParked; g.outlives(x) {
+	o.state = proto.StateParked
+	if g.outlives(x) {
 		o.expiry = max(o.expiry, at+cmp.Or(g.settings.ParkedRetention, 7*24*time.Hour).Milliseconds())
 	}
 }
@@ -164,13 +165,15 @@ func (m *accountModel) newMessage() proto.NewMessage {
 func (m *accountModel) accepted(n *proto.NewMessage, id proto.MessageID) {
 	now := m.a.now.Cluster
 	x := &accountMessage{id: id, dep: n.Deployment, due: now + n.Delay.Milliseconds(), named: n.Retention > 0}
-	if x.expiry = now + cmp.Or(n.Retention, n.Delay+accountRetention).Milliseconds(); n.Delay > 0 {
+	x.expiry = now + cmp.Or(n.Retention, n.Delay+accountRetention).Milliseconds()
+	if n.Delay > 0 {
 		x.expiry = max(x.expiry, x.due+60_000)
 	}
 	if len(n.Headers) > 0 && n.Headers[0].Name == proto.HeaderConcurrencyKey {
 		x.concurrencyKey = n.Headers[0].Value
 	}
-	if m.messages = append(m.messages, x); n.Delay == 0 {
+	m.messages = append(m.messages, x)
+	if n.Delay == 0 {
 		m.locate(x)
 	}
 	for _, g := range m.groups {
@@ -254,7 +257,8 @@ func (m *accountModel) covered(g *accountGroup, holder *accountMessage, grantedA
 			continue
 		}
 		if x.visibleAt > grantedAt {
-			if confirmed--; confirmed < 0 {
+			confirmed--
+			if confirmed < 0 {
 				m.t.Fatalf("entry %d: group %s covered offset %d with a delivery that began before it", len(m.a.entries), g.name, x.off)
 			}
 		}
@@ -341,7 +345,8 @@ func (m *accountModel) readStream(g *accountGroup) {
 	}
 	for _, entry := range res.Stream.Reads[0].Entries {
 		x := m.find(func(x *accountMessage) bool { return x.stream == entry.ID })
-		if m.lease(g, x, proto.Receipt{}, order.Never); c.NoAck || m.r.IntN(2) == 0 && m.do(&proto.StreamAck{Key: "t", Group: g.name, IDs: []proto.StreamID{x.stream}}).Count == 1 {
+		m.lease(g, x, proto.Receipt{}, order.Never)
+		if c.NoAck || m.r.IntN(2) == 0 && m.do(&proto.StreamAck{Key: "t", Group: g.name, IDs: []proto.StreamID{x.stream}}).Count == 1 {
 			delete(g.owed, x)
 		}
 	}
@@ -438,7 +443,8 @@ func (m *accountModel) step() {
 	case op < 28:
 		m.pass(oneOf(r, time.Millisecond, time.Second, time.Second, 4*time.Second, 15*time.Second))
 	case op < 32:
-		if m.b.checkpoint(); r.IntN(2) == 0 {
+		m.b.checkpoint()
+		if r.IntN(2) == 0 {
 			m.b.close()
 			m.b.open()
 		}

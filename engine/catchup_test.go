@@ -279,7 +279,8 @@ func TestCatchUpNeedsRoomOnlyForChangedKeysAndDelayedMessages(t *testing.T) {
 		sender.apply(&proto.Call{Args: fieldsOf("del", "k\x07")})
 		room := int64(4000)
 		sources := integrity.Sources{AskRows: sender.e.SupplyRows, Room: func() int64 { return room }}
-		if l.checkpoint(); setAside {
+		l.checkpoint()
+		if setAside {
 			l.close()
 			fs.Rename("engine", "aside")
 			l, sources.Donors = openTest(t, Options{FS: fs}), []string{"aside"}

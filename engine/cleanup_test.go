@@ -196,7 +196,8 @@ func TestRetriesThatExpireTogetherAreFoldedInSteps(t *testing.T) {
 	want(t, "a publish waits", waits(&proto.Publish{Topic: "t", Messages: messages(time.Hour, "x")}), false)
 	for more := true; more; {
 		before, next := g.DeadLetters(), proto.Command(receive)
-		if more = waits(receive); more {
+		more = waits(receive)
+		if more {
 			next = &proto.Tick{}
 		}
 		l.apply(next)

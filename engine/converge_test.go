@@ -163,7 +163,8 @@ func TestMessagesKeptWithoutTheDropLeaseDoNotFillATopic(t *testing.T) {
 				l.do(receive("a"))
 				l.expect(errs.TopicFull, publish)
 				l.do(receive("b"))
-				if l.survives(); level < feature.Level6 {
+				l.survives()
+				if level < feature.Level6 {
 					l.expect(errs.TopicFull, publish)
 					break
 				}

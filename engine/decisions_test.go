@@ -236,7 +236,8 @@ func everyRule(t *testing.T, l *testLog, at uint64, want []string, hash uint64) 
 	for name, broken := range map[string]breakRules{"16a": {visibility: true}, "16b": {mutable: true}, "16c": {removal: true}} {
 		var noticed error
 		for crash := uint64(1); crash <= uint64(len(l.entries)) && noticed == nil; crash++ {
-			if noticed = crashAfter(l, crash, at, want, hash, broken); noticed != nil {
+			noticed = crashAfter(l, crash, at, want, hash, broken)
+			if noticed != nil {
 				t.Logf("without rule %s a crash after entry %d shows: %.200v", name, crash, noticed)
 			}
 		}

@@ -45,7 +45,8 @@ func TestScanEndsEarlyAmongDeletedRows(t *testing.T) {
 					seen = append(seen, string(name.Bytes))
 				}
 			}
-			if slices.Sort(seen); strings.Join(seen, "") != "m0m1m2m3m4m5m6m7m8m9" || steps < all/int(2*kv.StepSkips) {
+			slices.Sort(seen)
+			if strings.Join(seen, "") != "m0m1m2m3m4m5m6m7m8m9" || steps < all/int(2*kv.StepSkips) {
 				t.Errorf("%s in the %s: %v after %d steps", command, place, seen, steps)
 			}
 		}
@@ -61,7 +62,8 @@ func TestRangeReadsNoDeletedBlocks(t *testing.T) {
 	defer l.close()
 	var deleted []proto.StreamID
 	for ms := uint64(1); ms <= last; ms++ {
-		if l.add("s", sid(ms, 0), "f", "v"); ms != 1 && ms != 4100 && ms != last {
+		l.add("s", sid(ms, 0), "f", "v")
+		if ms != 1 && ms != 4100 && ms != last {
 			deleted = append(deleted, sid(ms, 0))
 		}
 	}

@@ -264,7 +264,8 @@ func TestLeftBehindOfMany(t *testing.T) {
 		return n
 	}
 	few, many := measure(2), measure(400)
-	if t.Logf("%d bytes allocated for 2 deployments, %d for 400", few, many); many > 20*few {
+	t.Logf("%d bytes allocated for 2 deployments, %d for 400", few, many)
+	if many > 20*few {
 		t.Errorf("%d bytes were allocated for 2 deployments, %d for 400", few, many)
 	}
 }

@@ -62,7 +62,8 @@ func TestPublishReceiveAcknowledge(t *testing.T) {
 			}
 			l.pass(time.Second)
 			res = l.apply(&proto.Receive{Topic: "t", Group: "g", Max: 10, Visibility: time.Minute})
-			if ds = res[0].Deliveries; len(ds) != 2 {
+			ds = res[0].Deliveries
+			if len(ds) != 2 {
 				t.Fatalf("got %d deliveries", len(ds))
 			}
 			if err := l.e.Load(ds); err != nil || string(ds[1].Body) != "m4" {

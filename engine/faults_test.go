@@ -422,7 +422,8 @@ func TestInstallRefuses(t *testing.T) {
 			if err = errors.Join(err, r.Close()); err != nil {
 				t.Fatal(err)
 			}
-			if b = mangle(f.Name, b); b == nil {
+			b = mangle(f.Name, b)
+			if b == nil {
 				continue
 			}
 			o, err := in.Create(f.Name)
@@ -598,7 +599,8 @@ func TestBitFlips(t *testing.T) {
 				if err != nil {
 					return err
 				}
-				if err = w.finish(e); e.Err() == nil {
+				err = w.finish(e)
+				if e.Err() == nil {
 					err = errors.Join(err, e.Close())
 				}
 				return err

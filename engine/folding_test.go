@@ -200,7 +200,8 @@ func foldingRun(t *testing.T, seed uint64, paged bool) bool {
 		case *proto.StreamReadGroup:
 			c.Claim, c.ClaimIdle = c.Streams[0].New && r.IntN(4) == 0, int64(r.IntN(3000))
 		case *proto.StreamAck:
-			if c.Delete, c.Refs = r.IntN(4) == 0, refs; r.IntN(3) == 0 {
+			c.Delete, c.Refs = r.IntN(4) == 0, refs
+			if r.IntN(3) == 0 {
 				return &proto.StreamNack{Key: c.Key, Group: c.Group, IDs: c.IDs, Mode: []proto.NackMode{proto.NackSilent, proto.NackFail, proto.NackFatal}[r.IntN(3)], RetryCount: -1, Force: r.IntN(2) == 0}
 			}
 		}

@@ -183,7 +183,8 @@ func (w *forkWorkload) command() scriptOp {
 			c.More, c.Delay = nil, 0
 			return c
 		case *proto.StreamReadGroup:
-			if c.Park = false; w.rng.IntN(5) == 0 {
+			c.Park = false
+			if w.rng.IntN(5) == 0 {
 				c.Streams = append(c.Streams, proto.StreamPosition{Key: w.key(), New: true})
 			}
 			return c
@@ -370,7 +371,8 @@ func TestGroupEffectsAndTime(t *testing.T) {
 	late := func(l *testLog, ops ...scriptOp) string {
 		_, effects := l.script(t, ops...)
 		l.pass(2 * time.Second)
-		if l.apply(&proto.Tick{}); l.refuses(effects) {
+		l.apply(&proto.Tick{})
+		if l.refuses(effects) {
 			return "conflict"
 		}
 		return l.pendings("s", "g")

@@ -256,7 +256,8 @@ func TestSegmentsAreRewritten(t *testing.T) {
 		before, had := packTotal(t, l), s.recycled
 		l.apply(&proto.Tick{})
 		l.checkpoint()
-		if checkpoints++; s.recycled == had {
+		checkpoints++
+		if s.recycled == had {
 			t.Fatalf("%d of %d segments were given back, and no more", s.recycled, s.linked)
 		}
 		most = max(most, packTotal(t, l)-before+int64(s.recycled-had)*s.limit)

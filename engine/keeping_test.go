@@ -22,7 +22,8 @@ var unnamed = proto.NewMessage{RetentionDefault: true, Body: []byte("job")}
 // hoursKept returns the first of every sixth hour at which the group has neither a message nor a dead letter.
 func (l backlogLog) hoursKept() (hours int) {
 	for g := l.info(); g.Ready+uint64(g.Unsettled+g.Parked) > 0; g = l.info() {
-		if hours += 6; hours%48 == 0 {
+		hours += 6
+		if hours%48 == 0 {
 			l.restart()
 		}
 		l.elapse(6 * time.Hour)
@@ -58,7 +59,8 @@ func TestUnhandledMessageIsKept(t *testing.T) {
 					s.MaxDeliveries, hours = 1, c.exhausted
 				}
 				l := openBacklog(t, feature.Level10, Options{residentSlots: -1}, proto.GroupSettings{})
-				if l.do(&proto.TopicSet{Topic: "t", Settings: &proto.TopicSettings{RetentionMax: c.most}}); pushed {
+				l.do(&proto.TopicSet{Topic: "t", Settings: &proto.TopicSettings{RetentionMax: c.most}})
+				if pushed {
 					l.subscribe(s, "")
 				} else {
 					l.configure(s)
@@ -96,7 +98,8 @@ func TestFinalizeKeepsWhatTheGroupIsOwed(t *testing.T) {
 			l := openBacklog(t, feature.Level9, Options{residentSlots: -1}, proto.GroupSettings{Park: settings.Off})
 			want(t, "park at level 9", l.info().Settings.Park, settings.Unset)
 			l.do(&proto.TopicSet{Topic: "t", Settings: &proto.TopicSettings{RetentionMax: most}})
-			if l.do(copiesOf(1, proto.NewMessage{Retention: oneDay})); delivered {
+			l.do(copiesOf(1, proto.NewMessage{Retention: oneDay}))
+			if delivered {
 				l.take(1)
 			}
 			l.restart()
@@ -130,7 +133,8 @@ func TestRescheduleMovesTheExpiry(t *testing.T) {
 		}
 		published := l.do(commitOf(upload, body, m)).Published
 		code := l.do(&proto.Delayed{Topic: "t", ID: published.ID(0), Delay: c.to}).Code
-		if want(t, name+": refused", code == errs.BadRequest, c.left == 0); c.left == 0 {
+		want(t, name+": refused", code == errs.BadRequest, c.left == 0)
+		if c.left == 0 {
 			continue
 		}
 		for _, step := range []time.Duration{c.to - time.Second, time.Second} {
@@ -253,14 +257,16 @@ func TestTopicIsNotOverwritten(t *testing.T) {
 				l.initLevel(c.level)
 				l.do(&proto.Publish{Topic: "orders", Messages: []proto.NewMessage{unnamed}})
 				l.add("stream", proto.StreamID{Ms: 1}, "f", "v")
-				if l.call(0, "rpush list 1"); c.streamed {
+				l.call(0, "rpush list 1")
+				if c.streamed {
 					l.do(&proto.StreamGroup{Op: proto.GroupCreate, Key: "orders", Group: "g", EntriesRead: -1})
 				}
 				orders := l.e.shard.Topics.ByName["orders"]
 				var reply string
 				if inScript || strings.HasPrefix(line, "copy stream") { // which only a speculation runs
 					replies, commit := l.script(t, line)
-					if reply = replies[0]; commit != nil {
+					reply = replies[0]
+					if commit != nil {
 						l.do(commit)
 					}
 				} else {

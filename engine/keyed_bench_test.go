@@ -54,7 +54,8 @@ func drainKeyed(b *testing.B, l *testLog, keys int) {
 		for _, d := range l.apply(&proto.Receive{Topic: "t", Group: "g", Max: 100, Visibility: time.Minute})[0].Deliveries {
 			s.Receipts = append(s.Receipts, d.Receipt)
 		}
-		if n += len(s.Receipts); len(s.Receipts) == 0 {
+		n += len(s.Receipts)
+		if len(s.Receipts) == 0 {
 			b.Fatalf("received %d of %d messages", n, b.N)
 		}
 		l.apply(s)

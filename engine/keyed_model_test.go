@@ -86,7 +86,8 @@ func (m *keyedModel) advance(now int64) {
 }
 
 func (m *keyedModel) fail(x *keyedModelMessage, due int64) {
-	if x.state, x.until = proto.StateWaiting, due; x.attempts >= m.settings.MaxDeliveries {
+	x.state, x.until = proto.StateWaiting, due
+	if x.attempts >= m.settings.MaxDeliveries {
 		x.state = proto.StateParked
 	}
 }
@@ -169,7 +170,8 @@ func TestKeyedModel(t *testing.T) {
 			m.settings = oneOf(r, proto.GroupSettings{Ordered: true}, proto.GroupSettings{Ordered: true, Fair: true}, proto.GroupSettings{Fair: true},
 				proto.GroupSettings{KeyConcurrency: 2}, proto.GroupSettings{Fair: true, KeyConcurrency: 1})
 			m.settings.MaxDeliveries, m.settings.Park = 3, settings.On
-			if l.do(&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &m.settings}); !m.settings.Fair {
+			l.do(&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &m.settings})
+			if !m.settings.Fair {
 				clear(m.turns)
 			}
 		}
@@ -353,7 +355,8 @@ func TestKeyedReplicasAgree(t *testing.T) {
 				p := &proto.Publish{Topic: "t", Messages: []proto.NewMessage{message(), message()}}
 				p.Messages[1].Delay = oneOf(r, 0, 0, 2*time.Second)
 				got := do(p).Published
-				if seen = append(seen, proto.Delivery{ID: got.ID(0), Stream: got.Stream}); p.Messages[1].Delay > 0 && r.IntN(2) == 0 {
+				seen = append(seen, proto.Delivery{ID: got.ID(0), Stream: got.Stream})
+				if p.Messages[1].Delay > 0 && r.IntN(2) == 0 {
 					do(&proto.Delayed{Topic: "t", ID: got.ID(1), Delay: 3 * time.Second})
 				}
 			case op < 40:
@@ -390,7 +393,8 @@ func TestKeyedReplicasAgree(t *testing.T) {
 					}
 				}
 			case op < 89:
-				if b.checkpoint(); r.IntN(2) == 0 {
+				b.checkpoint()
+				if r.IntN(2) == 0 {
 					b.close()
 					b.open()
 				}

@@ -206,7 +206,8 @@ func TestScanSeesEveryKey(t *testing.T) {
 	var all, seen []string
 	for i := range 200 {
 		all = append(all, fmt.Sprint("stays", i))
-		if l.call(0, "incr "+all[i]); i == 100 {
+		l.call(0, "incr "+all[i])
+		if i == 100 {
 			l.checkpoint()
 		}
 	}
@@ -247,7 +248,8 @@ func TestKeySweep(t *testing.T) {
 		for at, ok := l.e.NextTick(); ok; at, ok = l.e.NextTick() {
 			l.pass(time.Duration(max(at-l.now.Cluster, 0)) * time.Millisecond)
 			l.do(&proto.Tick{})
-			if ticks++; ticks > 50 {
+			ticks++
+			if ticks > 50 {
 				t.Fatal("an idle day takes too many ticks")
 			}
 		}
@@ -302,7 +304,8 @@ func TestDroppedRowsAreDeleted(t *testing.T) {
 			if grown := l.e.shard.Keyspace.Rows.Bytes() - before; grown > 1000 {
 				t.Errorf("%s of %d elements buffered %d bytes", line, elements, grown)
 			}
-			if l.checkpoint(); l.storedRows(store.RowKeyspace) > 4 {
+			l.checkpoint()
+			if l.storedRows(store.RowKeyspace) > 4 {
 				t.Errorf("%s of %d elements left %d rows", line, elements, l.storedRows(store.RowKeyspace))
 			}
 		}
@@ -326,7 +329,8 @@ func TestRemovedRowsFreeTheDisk(t *testing.T) {
 		l.call(0, remove)
 		l.checkpoint()
 		for deadline := time.Now().Add(time.Minute); l.e.DiskUsage(0).Live > full/4; time.Sleep(time.Millisecond) { // Pebble estimates in the background
-			if l.pass(time.Minute); l.e.NeedsReclaim(l.now.Cluster) {
+			l.pass(time.Minute)
+			if l.e.NeedsReclaim(l.now.Cluster) {
 				l.do(&proto.Tick{})
 				l.checkpoint()
 			}
@@ -406,7 +410,8 @@ func TestWriteBufferIsBounded(t *testing.T) {
 	asked := false
 	for range 30 {
 		l.pushMany(0, "list", 100)
-		if asked = asked || l.e.NeedsCheckpoint(); l.e.shard.Keyspace.Rows.Bytes() > 2*bound {
+		asked = asked || l.e.NeedsCheckpoint()
+		if l.e.shard.Keyspace.Rows.Bytes() > 2*bound {
 			t.Fatalf("%d bytes are buffered", l.e.shard.Keyspace.Rows.Bytes())
 		}
 	}
@@ -422,12 +427,14 @@ func TestEntryWritesAreBounded(t *testing.T) {
 		l.initLevel(feature.Level3)
 		l.pushMany(0, "list", 30)
 		grow := func(key string) proto.Command { return callOf("setrange " + key + " 10000 x") }
-		if l.apply(grow("a"), grow("b")); checkpoint {
+		l.apply(grow("a"), grow("b"))
+		if checkpoint {
 			l.checkpoint()
 		}
 		codes := func(cmds ...proto.Command) (out string) {
 			for _, r := range l.apply(cmds...) {
-				if out += " " + r.Code.String(); r.Stream != nil {
+				out += " " + r.Code.String()
+				if r.Stream != nil {
 					for _, x := range r.Stream.Exec {
 						out += "/" + x.Result.Code.String()
 					}

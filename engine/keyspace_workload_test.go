@@ -52,7 +52,8 @@ func drawCall(rng *rand.Rand) *proto.Call {
 		"del " + anyKey(),
 	}
 	c := callOf(lines[rng.IntN(len(lines))])
-	if c.DB = uint8(rng.IntN(4) / 3); c.DB == 1 && rng.IntN(20) == 0 {
+	c.DB = uint8(rng.IntN(4) / 3)
+	if c.DB == 1 && rng.IntN(20) == 0 {
 		c.Args = fieldsOf("flushdb")
 	}
 	return c

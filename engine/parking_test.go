@@ -96,14 +96,16 @@ func TestWhichUndeliveredMessagesAreParked(t *testing.T) {
 			l := openBacklog(t, level, Options{}, proto.GroupSettings{})
 			c.steps(l)
 			l.restart()
-			if l.pass(2 * time.Hour); expected == parked {
+			l.pass(2 * time.Hour)
+			if expected == parked {
 				want(t, name+", before the next entry", l.lost(), "")
 				g := l.info()
 				want(t, name+", counted before the next entry", g.Ready+uint64(g.Parked+g.Unsettled)+l.e.shard.Topics.ByName["t"].Delayed(), 1)
 			}
 			l.do(&proto.Tick{})
 			l.restart()
-			if want(t, fmt.Sprint(name, " at level ", level), l.fates(), expected); expected != parked {
+			want(t, fmt.Sprint(name, " at level ", level), l.fates(), expected)
+			if expected != parked {
 				continue
 			}
 			l.redriveAll()
@@ -131,7 +133,8 @@ func TestPushedDeadLettersLastAWeek(t *testing.T) {
 	} {
 		for _, slots := range []int{0, -1} {
 			l := openBacklog(t, c.level, Options{residentSlots: slots}, proto.GroupSettings{Park: settings.On, MaxDeliveries: 1, ParkedRetention: c.retention})
-			if l.subscribe(proto.GroupSettings{}, ""); !c.pushed {
+			l.subscribe(proto.GroupSettings{}, "")
+			if !c.pushed {
 				l.unsubscribeAll()
 				l.pass(time.Second)
 			}

@@ -60,7 +60,8 @@ func (e *Engine) queryTopics(ctx context.Context, q proto.Query) (proto.Answer, 
 	}
 	total := uint64(0)
 	for i, n := range sizes {
-		if total += proto.RecordSize(n); total > proto.AnswerBytes && i > 0 {
+		total += proto.RecordSize(n)
+		if total > proto.AnswerBytes && i > 0 {
 			a.Next = a.Messages[i].Receipt.Offset
 			a.Messages, a.More = a.Messages[:i], true
 			break

@@ -170,7 +170,8 @@ func (m *queueModel) begin(now int64) {
 			continue
 		}
 		r.x.off, r.x.visible = len(r.t.messages), now
-		if r.t.messages = append(r.t.messages, r.x); r.x.expiry <= now {
+		r.t.messages = append(r.t.messages, r.x)
+		if r.x.expiry <= now {
 			r.t.parkUndelivered(r.x, now)
 		}
 	}
@@ -557,7 +558,8 @@ func (m *queueModel) publish(t *qTopic, index uint64, pos *uint32, messages []pr
 			return errs.MessageTooLarge
 		}
 		if n.RetentionDefault {
-			if r = s.RetentionDefault; r == 0 {
+			r = s.RetentionDefault
+			if r == 0 {
 				r = limits.RetentionDefault
 			}
 		}
@@ -793,7 +795,8 @@ func (m *queueModel) change(c *proto.Delayed) errs.Code {
 		x.gone = true
 		t.delayed = slices.DeleteFunc(t.delayed, func(y *qMessage) bool { return y == x })
 	default:
-		if x.due, x.moved = due, true; x.expiry != order.Never {
+		x.due, x.moved = due, true
+		if x.expiry != order.Never {
 			x.expiry = x.published + (max(expiry, due+60_000)-x.published+999)/1000*1000
 		}
 	}
@@ -1027,7 +1030,8 @@ func (q *queueMachine) apply(rt *rapid.T, cmds []proto.Command) []proto.Result {
 			if t == nil && !slices.ContainsFunc(c.Messages, func(n proto.NewMessage) bool { return n.Retention > 0 && n.Delay > n.Retention }) {
 				t = q.m.topic(c.Topic)
 			}
-			if want = errs.BadRequest.String(); t != nil {
+			want = errs.BadRequest.String()
+			if t != nil {
 				want = q.m.publish(t, index, &pos, c.Messages, nil).String()
 			}
 			q.published(rt, c.Topic, r, c.Messages)
@@ -1096,9 +1100,11 @@ func (q *queueMachine) apply(rt *rapid.T, cmds []proto.Command) []proto.Result {
 			want = q.part(c).String()
 		case *proto.UploadCommit:
 			u := q.m.uploads[c.Upload]
-			if want = errs.UploadNotFound.String(); u != nil {
+			want = errs.UploadNotFound.String()
+			if u != nil {
 				code := q.m.publish(u.topic, index, &pos, []proto.NewMessage{c.Message}, u.data)
-				if want = code.String(); code == errs.OK {
+				want = code.String()
+				if code == errs.OK {
 					delete(q.m.uploads, c.Upload)
 					q.bodies[string(u.data)] = q.m.now + c.Message.Delay.Milliseconds()
 				}

@@ -202,7 +202,8 @@ func TestRateModel(t *testing.T) {
 		settle := func(ds []proto.Delivery) {
 			for _, d := range ds {
 				op := oneOf(r, proto.Acknowledge, proto.Acknowledge, proto.Release)
-				if do(&proto.Settle{Topic: "t", Group: "g", Op: op, Receipts: []proto.Receipt{d.Receipt}}); op == proto.Acknowledge {
+				do(&proto.Settle{Topic: "t", Group: "g", Op: op, Receipts: []proto.Receipt{d.Receipt}})
+				if op == proto.Acknowledge {
 					delete(waiting, d.ID)
 				}
 			}

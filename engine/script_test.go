@@ -262,7 +262,8 @@ func TestSpeculationRecordsOnlyChanges(t *testing.T) {
 	defer s.Close()
 	for _, op := range []scriptOp{"rpoplpush none other", "sadd set a", "del none", "incr set", "zremrangebyscore none 0 1",
 		&proto.StreamTrim{Key: "stream", Trim: proto.Trim{By: proto.TrimMaxLen, MaxLen: 5}}, &proto.StreamDelete{Key: "stream", IDs: []proto.StreamID{sid(1, 1)}}} {
-		if speculate(s, op); s.Wrote() {
+		speculate(s, op)
+		if s.Wrote() {
 			t.Fatalf("%v counts as a write", op)
 		}
 	}

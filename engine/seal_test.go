@@ -52,7 +52,8 @@ func idempotent(keys ...string) *proto.Publish {
 func (l sealLog) expect(code errs.Code, cmds ...proto.Command) (last proto.Result) {
 	l.t.Helper()
 	for i, c := range cmds {
-		if last = l.apply(c)[0]; last.Code != code || last.Parked {
+		last = l.apply(c)[0]
+		if last.Code != code || last.Parked {
 			l.t.Fatalf("command %d, %T: code %v, parked %t; want %v", i, c, last.Code, last.Parked, code)
 		}
 	}
@@ -140,7 +141,8 @@ func TestSealRefusesStalePublishes(t *testing.T) {
 
 	l.do(sealed(seal.Manage, 3, 1, &proto.TopicDelete{Topic: "t"}))
 	l.survives()
-	if l.expect(errs.Moved, routed(2, idempotent("a"))); l.hasTopic() {
+	l.expect(errs.Moved, routed(2, idempotent("a")))
+	if l.hasTopic() {
 		t.Fatal("a stale publish recreated the topic")
 	}
 }

@@ -204,7 +204,8 @@ func TestEntriesInParts(t *testing.T) {
 
 		for _, refused := range []proto.Command{&proto.StringSet{Key: "str", Value: []byte("x")}, nil} {
 			up := l.upload(binary)
-			if up.Key = "str"; refused == nil {
+			up.Key = "str"
+			if refused == nil {
 				up.Key, up.By, up.ID = "s", proto.AddExplicit, proto.StreamID{Ms: 1}
 			} else {
 				l.do(refused)

@@ -192,7 +192,8 @@ func TestScanIsBounded(t *testing.T) {
 	steps, found := 1, 0
 	for a := l.ask(q); ; a = l.ask(q) {
 		found += len(a.Keys)
-		if q.Stream.Cursor = a.Next; a.Next == 0 {
+		q.Stream.Cursor = a.Next
+		if a.Next == 0 {
 			break
 		}
 		steps++

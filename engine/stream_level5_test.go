@@ -44,7 +44,8 @@ func TestClaimTakesTheLongestIdleFirst(t *testing.T) {
 	}
 	claim := &proto.StreamReadGroup{Group: "g", Consumer: "d", Claim: true, Count: 150, Streams: []proto.StreamPosition{{Key: "s", New: true}}}
 	for round := range 30 {
-		if l.pass(time.Second); round == 15 {
+		l.pass(time.Second)
+		if round == 15 {
 			l.checkpoint()
 			l.restart()
 		}

@@ -170,11 +170,13 @@ func (m *refModel) apply(c proto.Command) string {
 		id := c.ID
 		switch c.By {
 		case proto.AddAuto:
-			if id = (proto.StreamID{Ms: m.wall}); m.wall <= last.Ms {
+			id = (proto.StreamID{Ms: m.wall})
+			if m.wall <= last.Ms {
 				id = proto.NextID(last)
 			}
 		case proto.AddAutoSeq:
-			if id.Seq = 0; id.Ms == last.Ms {
+			id.Seq = 0
+			if id.Ms == last.Ms {
 				id.Seq = last.Seq + 1
 			}
 		}
@@ -602,7 +604,8 @@ func randomStreamCommand(r *rand.Rand, m *refModel, keys []string) proto.Command
 		if r.IntN(2) == 0 {
 			c = proto.Trim{By: proto.TrimMaxLen, MaxLen: uint64(r.IntN(20))}
 		}
-		if c.Approx = r.IntN(2) == 0; c.Approx {
+		c.Approx = r.IntN(2) == 0
+		if c.Approx {
 			c.Limit = []uint64{0, 10_000, 150, 99}[r.IntN(4)]
 		}
 		return c

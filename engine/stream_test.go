@@ -599,7 +599,8 @@ func TestStreamAddSeveral(t *testing.T) {
 		}
 		again()
 		limit(1)
-		if r = l.do(add); r.Code != errs.MessageTooLarge || r.Published.Count != 0 {
+		r = l.do(add)
+		if r.Code != errs.MessageTooLarge || r.Published.Count != 0 {
 			t.Errorf("none of four: %+v", r)
 		}
 		want(t, "all", l.all("s"), fmt.Sprintf("%[1]d-0[n 1] %[1]d-1[n 2] %[1]d-2[n a long one] %[1]d-3[n 4] %[1]d-4[n 1] %[1]d-5[n 2] %[1]d-6[n 4]", ms))

@@ -29,7 +29,8 @@ func TestStreamChangesLargerThanAnEntry(t *testing.T) {
 	l.add(txn, x)
 	l.stage(txn)
 	commit, outcomes, err := txn.Commands()
-	if txn.Close(); err != nil || len(commit) > 1024 {
+	txn.Close()
+	if err != nil || len(commit) > 1024 {
 		t.Fatalf("a commit of %d bytes: %v", len(commit), err)
 	}
 	l.checkpoint()
@@ -119,7 +120,8 @@ func TestKeyedGroupDeliversABlockThatWasSplitAfterIndexing(t *testing.T) {
 	l.add(txn, x)
 	l.stage(txn)
 	commit, outcomes, err := txn.Commands()
-	if txn.Close(); err != nil {
+	txn.Close()
+	if err != nil {
 		t.Fatal(err)
 	}
 	publish := &proto.Publish{Topic: "t", Messages: []proto.NewMessage{keyedMessage(proto.HeaderKey, "k")}}

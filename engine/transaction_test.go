@@ -329,7 +329,8 @@ func TestApplyStepIsBounded(t *testing.T) {
 	}
 	for range 20_000 {
 		args := g.Command()
-		if args[0] = strings.ToLower(args[0]); len(byName[args[0]]) < 6 {
+		args[0] = strings.ToLower(args[0])
+		if len(byName[args[0]]) < 6 {
 			byName[args[0]] = append(byName[args[0]], args)
 		}
 	}

@@ -55,7 +55,8 @@ func TestExpiredDeadLetterWaitsForItsPack(t *testing.T) {
 			if len(ds) == 1 && err == nil && ds[0].Large != nil {
 				ds[0].Body, err = l.e.LoadPart(*ds[0].Large, 0)
 			}
-			if delivered += len(ds); err != nil || len(ds) == 1 && len(ds[0].Body) == 0 {
+			delivered += len(ds)
+			if err != nil || len(ds) == 1 && len(ds[0].Body) == 0 {
 				t.Fatalf("%+v: %v", ds, err)
 			}
 		}

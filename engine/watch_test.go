@@ -82,7 +82,8 @@ func TestWatchOlderThanTheRecordIsAnError(t *testing.T) {
 	recent, used := l.watch("new"), l.watch("used")
 	l.apply(callOf("set used v"), callOf("del used"))
 	for i := range limits.WatchDeletionsMax / round {
-		if l.apply(set, del); i%7 == 0 {
+		l.apply(set, del)
+		if i%7 == 0 {
 			l.checkpoint()
 		}
 	}

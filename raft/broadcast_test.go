@@ -107,7 +107,8 @@ func TestLateMessagesKeepTheirOrder(t *testing.T) {
 		conn.Go(kindBroadcast, 0, [][]byte{[]byte(m)}, func([]byte, error) {})
 	}
 	_, err := conn.Call(testContext(t), kindBroadcast, 0, []byte(op(notify.OpConfirm)))
-	if close(resume); err != nil {
+	close(resume)
+	if err != nil {
 		t.Fatalf("a request behind the messages: %v", err)
 	}
 	for _, want := range messages {

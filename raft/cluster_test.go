@@ -231,7 +231,8 @@ func (c *cluster) handOver(to string, wanted func(name string) bool) string {
 	c.t.Helper()
 	var lead string
 	c.eventually("a transfer of leadership", func() bool {
-		if lead = c.leader(); !wanted(lead) {
+		lead = c.leader()
+		if !wanted(lead) {
 			_ = c.node(lead).TransferLeadership(testContext(c.t), to)
 			return false
 		}

@@ -30,7 +30,8 @@ func TestOneWrongClockDoesNotSetTheDate(t *testing.T) {
 	c := unstartedDated(t)
 	dates := c.tweak
 	c.tweak = func(cfg *Config) {
-		if dates(cfg); cfg.Name != "n1" {
+		dates(cfg)
+		if cfg.Name != "n1" {
 			cfg.test.raftTimeout = time.Minute // so that n1 writes the first entry
 		}
 	}

@@ -55,7 +55,8 @@ var queueModel = porcupine.NondeterministicModel{
 			switch {
 			case out.unknown:
 				// What it takes from nobody is nobody's again.
-				if ok = true; s.next < s.n {
+				ok = true
+				if s.next < s.n {
 					done.next++
 					done.nobody.flip(s.next)
 				}

@@ -79,7 +79,8 @@ func (n *Node) whileMajority(ctx context.Context, there func(proto.NodeID) bool)
 				return
 			case <-t.C:
 			}
-			if looks++; !missing(true) {
+			looks++
+			if !missing(true) {
 				looks = 0
 			}
 			if looks == silentChecks || missing(false) {

@@ -22,7 +22,8 @@ func (n *Node) noteMemory() {
 			tightest = v
 		}
 	}
-	if n.replica.Engine.SetTightest(tightest); tightest.Low() {
+	n.replica.Engine.SetTightest(tightest)
+	if tightest.Low() {
 		n.logEvery("memory", "a node is low on memory: new topics and groups are refused", "node", tightest.Node, "held", tightest.Held, "limit", tightest.Limit)
 	}
 }

@@ -286,7 +286,8 @@ func TestFollowerThatDoesNotKeepUp(t *testing.T) {
 	for refused := false; !refused; {
 		before := lead.sessions.Outstanding()
 		lead.Submit(Proposal{Command: publishCommand("t", body)}, func(r Reply, err error) { results <- result{r, err} })
-		if refused = lead.sessions.Outstanding() == before; !refused {
+		refused = lead.sessions.Outstanding() == before
+		if !refused {
 			taken++
 		}
 		if taken == cap(results) {

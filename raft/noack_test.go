@@ -108,7 +108,8 @@ func TestClaimsAndTransactionsPassUnreadableEntries(t *testing.T) {
 			t.Fatalf("%+v, %v", a.Stream, err)
 		}
 		for _, p := range a.Stream.Pending.Entries {
-			if ids = append(ids, p.ID); p.Count != delivered[p.ID] {
+			ids = append(ids, p.ID)
+			if p.Count != delivered[p.ID] {
 				t.Errorf("%v was delivered %d times, and counts %d", p.ID, delivered[p.ID], p.Count)
 			}
 		}

@@ -209,7 +209,8 @@ func TestCopyWithoutLinks(t *testing.T) {
 		if err := filepath.WalkDir(from, func(path string, d fs.DirEntry, err error) error {
 			if err == nil && !d.IsDir() {
 				n, lerr := disk.OS().Links(path)
-				if err = lerr; n > 1 {
+				err = lerr
+				if n > 1 {
 					linked++
 				}
 			}
@@ -335,7 +336,8 @@ func TestClosingIsNoFailure(t *testing.T) {
 	n.tasks = tasks.New()
 	n.tasks.Stop()
 	for _, err := range []error{wal.ErrClosed, wal.ErrCanceled} {
-		if n.fatal(err); n.Err() != nil {
+		n.fatal(err)
+		if n.Err() != nil {
 			t.Fatal(n.Err())
 		}
 	}

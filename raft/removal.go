@@ -55,7 +55,8 @@ func (n *Node) watchRemoval() {
 	n.tasks.Go(func() { <-n.tasks.Done(); cancel() })
 	for leaderless := 0; ; {
 		applied := n.provesRemoval(n.appliedMembership(n.id))
-		if leaderless++; n.replica.RaftLeader() != "" {
+		leaderless++
+		if n.replica.RaftLeader() != "" {
 			leaderless = 0
 		}
 		if leaderless > 1 && (applied || n.othersReportRemoval(ctx)) {

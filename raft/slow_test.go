@@ -76,7 +76,8 @@ func TestSlowFollowerLeavesTheSet(t *testing.T) {
 		must(t, lead, large)
 	}
 	c.eventually("the stall", func() bool { return lead.replica.SlowZone().State == insync.Stalled })
-	if must(t, lead, large); len(waiting) > 0 {
+	must(t, lead, large)
+	if len(waiting) > 0 {
 		t.Error("durability all has not waited")
 	}
 	m.logs["n3"].Thaw()

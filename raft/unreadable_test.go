@@ -66,7 +66,8 @@ func TestReadableMessagesDoNotWaitForUnreadableOnes(t *testing.T) {
 	left := 1103
 	c.eventually("the other messages", func() bool {
 		for _, d := range must(t, n, Proposal{Command: receiveCommand("t", "plain", 1000)}).Deliveries {
-			if left--; d.Count != 1 {
+			left--
+			if d.Count != 1 {
 				t.Fatalf("delivery count %d", d.Count)
 			}
 		}

@@ -35,7 +35,8 @@ func (n *Node) unwrap(reply *Reply, reserve func(context.Context, int64) bool, r
 		return errs.Of(errs.OutcomeUnknown).With(err)
 	}
 	proposal.MarkLoaded(&result)
-	if reply.Result = result; upload != 0 && !recorded {
+	reply.Result = result
+	if upload != 0 && !recorded {
 		n.tasks.Go(func() { // delete the upload that held the result; if that fails, it expires by itself
 			_, _ = n.Propose(context.Background(), Proposal{Command: (&proto.UploadAbort{Upload: upload}).AppendTo(nil), Timeout: 5 * time.Second})
 		})

@@ -109,7 +109,8 @@ func TestPagesOfAnyNames(t *testing.T) {
 			for _, x := range append(page.Topics, page.Groups...) {
 				got = append(got, x.Name)
 			}
-			if after = page.Next; after == "" {
+			after = page.Next
+			if after == "" {
 				break
 			}
 		}
@@ -198,7 +199,8 @@ func TestTopicsAndBrowse(t *testing.T) {
 	if n := strings.Count(string(r.body), "\ntercet_topic_published_total{"); n != 3 {
 		t.Errorf("%d topics match *", n)
 	}
-	if r = call(t, "GET", base+"/metrics/topics?match=none*", nil); r.status != 200 || strings.Contains(string(r.body), `"a"`) {
+	r = call(t, "GET", base+"/metrics/topics?match=none*", nil)
+	if r.status != 200 || strings.Contains(string(r.body), `"a"`) {
 		t.Errorf("no topic matches: %v", r)
 	}
 }
@@ -244,7 +246,8 @@ func TestTopicMetricsWhileDeleted(t *testing.T) {
 	}}
 	_, base := start(t, Options{Backend: backend})
 	r := call(t, "GET", base+"/metrics/topics?match=*", nil)
-	if expect(t, r, 200, ""); !strings.Contains(string(r.body), `tercet_group_delivered_total{group="g",topic="b"} 0`) {
+	expect(t, r, 200, "")
+	if !strings.Contains(string(r.body), `tercet_group_delivered_total{group="g",topic="b"} 0`) {
 		t.Errorf("the other topic's group is missing in\n%s", r.body)
 	}
 }

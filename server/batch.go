@@ -130,7 +130,8 @@ func (b *batch) record(reply *raft.Reply, n int) (last *errs.Error) {
 			continue
 		}
 		e := publishError(errs.Of(reply.Codes[i]))
-		if b.fail(len(b.ids), len(b.ids)+1, e); !rejectedByTopic(e) {
+		b.fail(len(b.ids), len(b.ids)+1, e)
+		if !rejectedByTopic(e) {
 			last = e
 		}
 	}

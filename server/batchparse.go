@@ -131,7 +131,8 @@ func (b *batch) parseHead(head []byte) *errs.Error {
 		case !request.ValidToken(string(name)) || !request.ValidValue(string(value)):
 			return errs.New(errs.InvalidHeader, "the message has a malformed header line")
 		default:
-			if canonical = textproto.CanonicalMIMEHeaderKey(string(name)); !stored(canonical) || b.dropped.has(canonical) {
+			canonical = textproto.CanonicalMIMEHeaderKey(string(name))
+			if !stored(canonical) || b.dropped.has(canonical) {
 				if unknownHeader(canonical) {
 					b.unknown.note(canonical)
 				}

@@ -25,7 +25,8 @@ func (x *exchange) readContact(document any) *errs.Error {
 	buf := request.GetBuffer(0)
 	defer request.PutBuffer(buf)
 	var e *errs.Error
-	if buf.B, e = x.ReadBody(buf.B, contactBodyMax); e != nil {
+	buf.B, e = x.ReadBody(buf.B, contactBodyMax)
+	if e != nil {
 		return e
 	}
 	if err := json.Unmarshal(buf.B, document); err != nil {

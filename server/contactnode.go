@@ -118,7 +118,8 @@ func (c *NodeContact) consume(ctx context.Context, consumer string) (*contact.De
 			}
 			return c.deliveryOf(e, own[0].Count), nil
 		}
-		if from = claimed.Stream.Next; from == (proto.StreamID{}) {
+		from = claimed.Stream.Next
+		if from == (proto.StreamID{}) {
 			break
 		}
 	}

@@ -100,7 +100,8 @@ func (x *exchange) deliver(f format, messages []proto.Delivery) *errs.Error {
 			switch {
 			case errors.Is(err, integrity.ErrUnavailable):
 				x.takeBack(messages[i:i+1], proto.TakeBack, integrity.RedeliveryDelay)
-				if x.takeBack(messages[i+1:], proto.TakeBack, 0); !m.sent {
+				x.takeBack(messages[i+1:], proto.TakeBack, 0)
+				if !m.sent {
 					x.takeBack(messages[:i], proto.TakeBack, 0)
 				}
 			case m.partsMissing && x.Op == request.OpReceiveID:
@@ -187,7 +188,8 @@ func (m *messageWriter) write(d *proto.Delivery) error {
 		b = append(b, m.boundary...)
 		b = append(b, '\r', '\n')
 		b = m.appendHead(b, d, "\r\n")
-		if b = append(b, '\r', '\n'); m.long {
+		b = append(b, '\r', '\n')
+		if m.long {
 			m.out.protect(len(m.buf.B), len(b))
 		}
 	case formatFrames:
@@ -314,7 +316,8 @@ func (m *messageWriter) appendHead(b []byte, d *proto.Delivery, eol string) []by
 	room := limits.HeaderBytesMax
 	for _, h := range proto.WithoutDebounce(d.Headers) {
 		// Validate the message's headers again on output, because Valkey clients store messages without the HTTP checks.
-		if room -= len(h.Name) + len(h.Value); room >= 0 && request.ValidToken(h.Name) && request.ValidValue(h.Value) && !deliveryHeader(h.Name) {
+		room -= len(h.Name) + len(h.Value)
+		if room >= 0 && request.ValidToken(h.Name) && request.ValidValue(h.Value) && !deliveryHeader(h.Name) {
 			line(h.Name, h.Value)
 		}
 	}

@@ -76,7 +76,8 @@ func (f *fakeBackend) Status() raft.Status {
 	defer f.mu.Unlock()
 	st := f.status
 	if f.toLead != "" {
-		if f.leaderless--; f.leaderless < 0 {
+		f.leaderless--
+		if f.leaderless < 0 {
 			f.status.Leader, f.toLead = f.toLead, ""
 		}
 		st.Leader = ""
@@ -105,7 +106,8 @@ func (f *fakeBackend) ReplaceMember(ctx context.Context, name string) error {
 
 func (f *fakeBackend) TransferLeadership(ctx context.Context, name string) error {
 	f.mu.Lock()
-	if f.toLead, f.leaderless = name, 2; name == "" {
+	f.toLead, f.leaderless = name, 2
+	if name == "" {
 		f.toLead = "another"
 	}
 	f.mu.Unlock()

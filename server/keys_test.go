@@ -58,7 +58,8 @@ func TestHoldCoalescingAndHandoff(t *testing.T) {
 		t.Errorf("the second hold: %+v", h)
 	}
 	r := call(t, "DELETE", held, nil)
-	if expect(t, r, 409, "concurrency_coalesced_pending"); r.header.Get(wire.HeaderCoalesced) != "1" || r.header.Get(wire.HeaderErrorCode) != r.code() {
+	expect(t, r, 409, "concurrency_coalesced_pending")
+	if r.header.Get(wire.HeaderCoalesced) != "1" || r.header.Get(wire.HeaderErrorCode) != r.code() {
 		t.Errorf("headers %v", r.header)
 	}
 	expect(t, call(t, "DELETE", held, nil, wire.HeaderIfCoalesced, "1"), 204, "")

@@ -201,7 +201,8 @@ func (u *upload) discard() *errs.Error {
 	for {
 		u.pace(time.Now(), 0)
 		n, err := u.x.R.Body.Read(buf.B[:cap(buf.B)])
-		if u.bytes += int64(n); u.bytes > u.x.s.largeMax {
+		u.bytes += int64(n)
+		if u.bytes > u.x.s.largeMax {
 			u.x.CloseConn = true
 			return errs.New(errs.MessageTooLarge, "the body has more than %d bytes", u.x.s.largeMax)
 		}

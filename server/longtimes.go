@@ -61,7 +61,8 @@ func (l *longTimes) outlastDelay(m *proto.NewMessage) {
 // because this node may not have applied a recent change.
 func (l *longTimes) raised() bool {
 	if l.topic == nil {
-		if l.topic = l.x.topicSettings(); l.topic.RetentionMax <= limits.RetentionMax {
+		l.topic = l.x.topicSettings()
+		if l.topic.RetentionMax <= limits.RetentionMax {
 			l.askLeader()
 		}
 	}

@@ -102,7 +102,8 @@ func TestLongDelays(t *testing.T) {
 	receipt = take(50*oneDay, []byte("moved"))
 	body := `{"receiptHandles":["` + receipt + `"],"visibilityTimeoutSeconds":` + inDays(115) + `,"release":true}`
 	var settled wire.Settled
-	if m.do(200, "POST", "/api/v3/topic/t/consumer/g/extend", body, &settled); settled.Succeeded != 1 {
+	m.do(200, "POST", "/api/v3/topic/t/consumer/g/extend", body, &settled)
+	if settled.Succeeded != 1 {
 		t.Fatalf("%+v", settled)
 	}
 	expect(t, call(t, "DELETE", lease(base, "t", "g", take(50*oneDay-2*time.Minute, large)), nil), 204, "")

@@ -93,7 +93,8 @@ func TestManageTopics(t *testing.T) {
 	// The error names the field, unless the name is very long.
 	for field, named := range map[string]bool{"nothing": true, "paused": true, strings.Repeat("x", 1000): false} {
 		r := call(t, "PATCH", base+"/v1/topics/orders", []byte(`{"`+field+`":1}`))
-		if expect(t, r, 400, "invalid_body"); strings.Contains(string(r.body), field) != named {
+		expect(t, r, 400, "invalid_body")
+		if strings.Contains(string(r.body), field) != named {
 			t.Errorf("%.40s: %s", field, r.body)
 		}
 	}
@@ -228,7 +229,8 @@ func TestManageGroups(t *testing.T) {
 	}
 	m.do(200, "PUT", path("message"), at(1), nil)
 	m.do(200, "POST", "/v1/topics/orders/purge", "", nil)
-	if m.do(200, "PUT", path("message"), at(2), &group); group.Settings.MaxConcurrency != 2 {
+	m.do(200, "PUT", path("message"), at(2), &group)
+	if group.Settings.MaxConcurrency != 2 {
 		t.Errorf("made again when the message is gone: %+v", group.Settings)
 	}
 	expect(t, call(t, "PUT", base+path("none"), []byte(at(1))), 404, "message_not_found")

@@ -141,7 +141,8 @@ func (p *messageHead) finish() *errs.Error {
 	if !p.hasContentType {
 		p.msg.ContentType = wire.MediaOctets
 	}
-	if p.msg.RetentionDefault = !p.hasRetention; p.hasRetention {
+	p.msg.RetentionDefault = !p.hasRetention
+	if p.hasRetention {
 		p.msg.Retention = time.Duration(p.retention) * time.Second
 	}
 	p.msg.Delay = time.Duration(p.delay) * time.Second

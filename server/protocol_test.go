@@ -93,7 +93,8 @@ func TestCompressedBatch(t *testing.T) {
 func TestKeyLimitIsInBytes(t *testing.T) {
 	_, base := start(t, Options{Backend: &fakeBackend{}})
 	r := call(t, "POST", base+"/api/v3/topic/t", []byte("x"), wire.HeaderIdempotencyKey, strings.Repeat("ü", 129))
-	if expect(t, r, 400, "invalid_header"); !strings.Contains(string(r.body), "256 bytes") {
+	expect(t, r, 400, "invalid_header")
+	if !strings.Contains(string(r.body), "256 bytes") {
 		t.Error(r)
 	}
 }

@@ -31,7 +31,8 @@ func (x *exchange) send() *errs.Error {
 		return e
 	}
 	if x.regional != nil {
-		if msg, e = x.regional.prepare(msg, 0, 0, nil); e != nil {
+		msg, e = x.regional.prepare(msg, 0, 0, nil)
+		if e != nil {
 			return e
 		}
 	}
@@ -90,10 +91,12 @@ func (x *exchange) sendHead() (*sendHead, *errs.Error) {
 	}
 	h := new(sendHead)
 	var e *errs.Error
-	if h.require, e = parseDurability(x.R.Header); e != nil {
+	h.require, e = parseDurability(x.R.Header)
+	if e != nil {
 		return nil, e
 	}
-	if h.msg, e = parseMessage(x.R.Header, x.s.dropped); e == nil {
+	h.msg, e = parseMessage(x.R.Header, x.s.dropped)
+	if e == nil {
 		e = x.s.checkKey(&h.msg)
 	}
 	if e == nil {

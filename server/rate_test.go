@@ -62,7 +62,8 @@ func TestRateWakesLongPoll(t *testing.T) {
 	m := manager{t, base}
 	for _, bad := range []string{`"100"`, `100`, `"0/s"`, `"1.5/s"`, `"1000001/s"`} {
 		r := call(t, "PUT", base+"/v1/topics/t/groups/g", []byte(`{"settings":{"rate":`+bad+`}}`))
-		if expect(t, r, 400, "invalid_body"); !strings.Contains(string(r.body), "100/s") {
+		expect(t, r, 400, "invalid_body")
+		if !strings.Contains(string(r.body), "100/s") {
 			t.Errorf("%s: the error has no example: %v", bad, r)
 		}
 	}

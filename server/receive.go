@@ -56,13 +56,16 @@ func parseReceive(h http.Header, byID bool) (d receiveOptions, e *errs.Error) {
 	default:
 		return d, errs.Of(errs.NotAcceptable)
 	}
-	if d.visibility, e = numberHeader(h, wire.HeaderVisibility, 0, visibilityMax, visibilityDefault); e != nil {
+	d.visibility, e = numberHeader(h, wire.HeaderVisibility, 0, visibilityMax, visibilityDefault)
+	if e != nil {
 		return d, e
 	}
-	if d.concurrency, e = numberHeader(h, wire.HeaderMaxConcurrency, 1, concurrencyMax, 0); e != nil {
+	d.concurrency, e = numberHeader(h, wire.HeaderMaxConcurrency, 1, concurrencyMax, 0)
+	if e != nil {
 		return d, e
 	}
-	if d.deployment, e = deploymentHeader(h); e != nil {
+	d.deployment, e = deploymentHeader(h)
+	if e != nil {
 		return d, e
 	}
 	d.max = 1
@@ -73,10 +76,12 @@ func parseReceive(h http.Header, byID bool) (d receiveOptions, e *errs.Error) {
 	if d.format == formatFrames {
 		most = limits.ReceiveBatchMax
 	}
-	if d.max, e = numberHeader(h, wire.HeaderMaxMessages, 1, most, 1); e != nil {
+	d.max, e = numberHeader(h, wire.HeaderMaxMessages, 1, most, 1)
+	if e != nil {
 		return d, e
 	}
-	if d.wait, e = numberHeader(h, wire.HeaderWait, 0, int64(waitMax/time.Second), 0); e != nil {
+	d.wait, e = numberHeader(h, wire.HeaderWait, 0, int64(waitMax/time.Second), 0)
+	if e != nil {
 		return d, e
 	}
 	if d.wait > 0 && d.visibility == 0 {

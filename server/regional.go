@@ -75,7 +75,8 @@ func (r *regional) prepare(m proto.NewMessage, index int, size int64, head []byt
 		m.Key = origin
 	}
 	if r.topic != nil { // a message that an older release has deferred has none
-		if origin = r.header(head, forward.HeaderOrigin); len(origin) > limits.IdempotencyKeyBytesMax {
+		origin = r.header(head, forward.HeaderOrigin)
+		if len(origin) > limits.IdempotencyKeyBytesMax {
 			return m, errs.New(errs.InvalidHeader, "%s has more than %d bytes", forward.HeaderOrigin, limits.IdempotencyKeyBytesMax)
 		}
 	}

@@ -123,14 +123,18 @@ func (x *exchange) publishFromNeighbour() *errs.Error {
 	if err := access.Check(x.R.Context()); err != nil { // the publisher is judged by the same tokens
 		return errs.From(err)
 	}
-	if x.regional, e = newRegional(x); e != nil {
+	x.regional, e = newRegional(x)
+	if e != nil {
 		return e
 	}
 	if x.R.Header[forward.HeaderRelocation] != nil {
 		x.Principal = nil // apply no token limits: the sending region has applied those of the publishers
 		e = x.regional.beginRelocation()
-	} else if x.Principal, e = x.s.regions.Caller(x.R.Header.Get(forward.HeaderCaller), topic); e == nil {
-		e = x.CountRequest()
+	} else {
+		x.Principal, e = x.s.regions.Caller(x.R.Header.Get(forward.HeaderCaller), topic)
+		if e == nil {
+			e = x.CountRequest()
+		}
 	}
 	if e != nil {
 		return e
@@ -170,7 +174,8 @@ func (x *exchange) publishForNeighbour(region string, home forward.Neighbour) *e
 	}
 	ctx, cancel := x.CommandContext()
 	defer cancel()
-	if e = home.CheckDeferral(ctx, caller, x.Topic); e == nil {
+	e = home.CheckDeferral(ctx, caller, x.Topic)
+	if e == nil {
 		e = checkResidency(r.Header[wire.HeaderResidency], region)
 	}
 	if e != nil {
@@ -196,7 +201,8 @@ func (x *exchange) settleForNeighbour(region string, home forward.Neighbour) *er
 		credentials = x.R.Header["Authorization"]
 	}
 	var p *forward.Request
-	if x.regional = (&regional{x: x}); e == nil {
+	x.regional = (&regional{x: x})
+	if e == nil {
 		p, e = x.outgoing(region)
 	}
 	if e != nil {
@@ -321,7 +327,8 @@ func (x *exchange) outgoing(home string) (*forward.Request, *errs.Error) {
 	closing := x.CloseConn
 	var e *errs.Error
 	// Do not use a pooled buffer for the body: the HTTP transport may still read it after the response.
-	if p.Buffered, e = x.ReadRaw(nil, most); e != nil && e.Code == errs.MessageTooLarge {
+	p.Buffered, e = x.ReadRaw(nil, most)
+	if e != nil && e.Code == errs.MessageTooLarge {
 		x.CloseConn, p.Rest, e = closing, &pacedBody{x: x, got: int64(len(p.Buffered))}, nil
 	}
 	if e == nil {

@@ -22,7 +22,8 @@ func (x *exchange) deliverWithinBudget(d receiveOptions, fetch func() ([]proto.D
 	}
 	var size int64
 	for i := range messages {
-		if size += int64(len(messages[i].Body)); messages[i].Large != nil {
+		size += int64(len(messages[i].Body))
+		if messages[i].Large != nil {
 			size += largeMemory
 		}
 	}
@@ -59,7 +60,8 @@ func (x *exchange) deliverWithinBudget(d receiveOptions, fetch func() ([]proto.D
 		return errs.New(errs.Overloaded, "too many bytes are in flight on this node")
 	}
 	defer account.Release(size)
-	if messages, e = fetch(); e != nil {
+	messages, e = fetch()
+	if e != nil {
 		return e
 	}
 	return send(messages)

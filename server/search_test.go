@@ -25,7 +25,8 @@ func (m manager) search(topic, query string) (ids []string, searched []int) {
 		for _, message := range page.Messages {
 			ids = append(ids, message.MessageID)
 		}
-		if searched = append(searched, *page.Searched); len(searched) > 1000 {
+		searched = append(searched, *page.Searched)
+		if len(searched) > 1000 {
 			m.t.Fatalf("%s does not end", path)
 		}
 	}

@@ -40,7 +40,8 @@ func (x *exchange) extend() *errs.Error {
 	buf := request.GetBuffer(0)
 	defer request.PutBuffer(buf)
 	var e *errs.Error
-	if buf.B, e = x.ReadBody(buf.B, extendBodyMax); e != nil {
+	buf.B, e = x.ReadBody(buf.B, extendBodyMax)
+	if e != nil {
 		return e
 	}
 	in, e := parseExtend(buf.B)
@@ -94,7 +95,8 @@ func (x *exchange) acknowledgeMany() *errs.Error {
 func (x *exchange) readLeases() (in wire.Leases, e *errs.Error) {
 	buf := request.GetBuffer(0)
 	defer request.PutBuffer(buf)
-	if buf.B, e = x.ReadBody(buf.B, request.JSONBodyMax); e != nil {
+	buf.B, e = x.ReadBody(buf.B, request.JSONBodyMax)
+	if e != nil {
 		return in, e
 	}
 	if handles, plain := parseHandles(string(buf.B)); plain {
@@ -151,7 +153,8 @@ func (x *exchange) settleMany(handles []string, s proto.Settle) *errs.Error {
 	}
 	e := x.scopeSettle(&s)
 	sealer, e2 := x.Sealer()
-	if e = cmp.Or(e, e2); e != nil {
+	e = cmp.Or(e, e2)
+	if e != nil {
 		return e
 	}
 	codes := make([]errs.Code, len(handles))
@@ -173,7 +176,8 @@ func (x *exchange) settleMany(handles []string, s proto.Settle) *errs.Error {
 		}
 	}
 	if len(asked) > 0 {
-		if e = x.TakeSlot(); e != nil {
+		e = x.TakeSlot()
+		if e != nil {
 			return e
 		}
 		reply, e := x.Propose(raft.Proposal{Command: s.AppendTo(nil)})

@@ -116,7 +116,8 @@ func (x *exchange) sendSpooled(b *batch, prefix []byte, boundary string, require
 	defer src.f.Close()
 	// Storing the batch takes an unknown number of commands, so clear the response's write deadline until they are done.
 	_ = http.NewResponseController(x.W).SetWriteDeadline(time.Time{})
-	if e = b.parse(src, boundary); e == nil {
+	e = b.parse(src, boundary)
+	if e == nil {
 		e = x.meter(int(src.length))
 	}
 	if e == nil {
@@ -165,7 +166,8 @@ func (x *exchange) spool(prefix []byte) (_ *spool, e *errs.Error) {
 		return nil, failed(err)
 	}
 	for piece, ended := prefix, false; ; {
-		if s.length += int64(len(piece)); s.length > limits.LargeBatchBytesMax {
+		s.length += int64(len(piece))
+		if s.length > limits.LargeBatchBytesMax {
 			return nil, errs.New(errs.MessageTooLarge, "the body has more than %d bytes", limits.LargeBatchBytesMax)
 		}
 		if _, err := f.Write(piece); err != nil {
@@ -176,7 +178,8 @@ func (x *exchange) spool(prefix []byte) (_ *spool, e *errs.Error) {
 		}
 		x.SetReadDeadline(x.Start, s.length)
 		n, err := x.R.Body.Read(s.window)
-		if ended = err == io.EOF; err != nil && !ended {
+		ended = err == io.EOF
+		if err != nil && !ended {
 			return nil, request.BodyError(err)
 		}
 		piece = s.window[:n]
@@ -223,7 +226,8 @@ func (x *exchange) storeInSteps(b *batch, src source, require raft.Require) *err
 			if at == 0 || reply.Zones <= weakest.Zones && reply.Worth <= weakest.Worth { // the levels of one gateway sort by name
 				weakest = reply
 			}
-			if e = b.record(&reply, n); e == nil {
+			e = b.record(&reply, n)
+			if e == nil {
 				continue
 			}
 			at = len(b.ids)
@@ -249,7 +253,8 @@ func (x *exchange) storeInSteps(b *batch, src source, require raft.Require) *err
 func (b *batch) stepSize(at, most int) (n int) {
 	for bytes := int64(0); at+n < len(b.messages) && n < most; n++ {
 		length := b.extents[at+n].len()
-		if bytes += length; length > limits.MessageBytesMax || n > 0 && bytes > stepBytes {
+		bytes += length
+		if length > limits.MessageBytesMax || n > 0 && bytes > stepBytes {
 			break
 		}
 	}

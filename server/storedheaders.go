@@ -57,7 +57,8 @@ func newHeaderSet(lists ...[]string) headerSet {
 	s := headerSet{names: make(map[string]bool)}
 	for _, pattern := range slices.Concat(lists...) {
 		name, isPrefix := strings.CutSuffix(pattern, "*")
-		if name = textproto.CanonicalMIMEHeaderKey(name); isPrefix {
+		name = textproto.CanonicalMIMEHeaderKey(name)
+		if isPrefix {
 			s.prefixes = append(s.prefixes, name)
 		} else {
 			s.names[name] = true

@@ -49,7 +49,8 @@ func (x *exchange) topicMetrics() *errs.Error {
 		}
 		c.topics = append(c.topics, t)
 		for q := (proto.Query{Kind: proto.QueryGroups, Topic: t.Name}); ; q.After = c.groups[len(c.groups)-1].Name {
-			if q.Max = groupMetricsMax - len(c.groups); q.Max == 0 {
+			q.Max = groupMetricsMax - len(c.groups)
+			if q.Max == 0 {
 				c.truncated = c.truncated || t.Groups > 0
 				break
 			}
@@ -57,7 +58,8 @@ func (x *exchange) topicMetrics() *errs.Error {
 			if err != nil && errs.CodeOf(err) != errs.TopicNotFound { // a topic that was deleted meanwhile has no groups
 				return errs.From(err)
 			}
-			if c.groups = append(c.groups, page.Groups...); !page.More {
+			c.groups = append(c.groups, page.Groups...)
+			if !page.More {
 				break
 			}
 		}
@@ -166,7 +168,8 @@ func labelValue(name string) string {
 	}
 	var b strings.Builder
 	for i, r := range name {
-		if b.WriteRune(r); strings.HasPrefix(name[i:], mark) {
+		b.WriteRune(r)
+		if strings.HasPrefix(name[i:], mark) {
 			b.WriteString(mark)
 		} else if r == utf8.RuneError {
 			fmt.Fprintf(&b, "%02x", name[i])

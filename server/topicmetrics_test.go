@@ -20,7 +20,8 @@ func TestTopicMetricsOfBinaryNames(t *testing.T) {
 		return a, nil
 	}}})
 	r := call(t, "GET", base+"/metrics/topics?match=*", nil)
-	if expect(t, r, 200, ""); strings.Count(string(r.body), "tercet_group_delivered_total{") != len(names)*len(names) {
+	expect(t, r, 200, "")
+	if strings.Count(string(r.body), "tercet_group_delivered_total{") != len(names)*len(names) {
 		t.Errorf("series are missing in\n%s", r.body)
 	}
 }

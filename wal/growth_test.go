@@ -100,7 +100,8 @@ func TestPreallocatorRestsAfterAStart(t *testing.T) {
 	defer k.work.Unlock()
 	for range 20 {
 		more, err := k.advance()
-		if must(t, err); !more {
+		must(t, err)
+		if !more {
 			return
 		}
 	}

@@ -268,7 +268,8 @@ func TestForget(t *testing.T) {
 	d.Thaw()
 	var e Entry
 	for i := uint64(1); i <= 15; i++ {
-		if must(t, s.Get(i, &e)); e.Index != i {
+		must(t, s.Get(i, &e))
+		if e.Index != i {
 			t.Fatalf("entry %d was read as %d", i, e.Index)
 		}
 	}

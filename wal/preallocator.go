@@ -371,7 +371,8 @@ func (k *preallocator) advance() (more bool, err error) {
 		if err == nil {
 			return true, k.prepare()
 		}
-		if k.mustFill = errors.Is(err, errors.ErrUnsupported); !k.mustFill {
+		k.mustFill = errors.Is(err, errors.ErrUnsupported)
+		if !k.mustFill {
 			return false, err
 		}
 	}

@@ -24,7 +24,8 @@ func (s *Shard) Preload(from uint64) error {
 		rest -= size
 	}
 	first, last := s.Range()
-	if from = max(from, first); first == 0 || from > last {
+	from = max(from, first)
+	if first == 0 || from > last {
 		return nil
 	}
 	entries := make([]Entry, last-from+1)

@@ -46,7 +46,8 @@ func TestPreload(t *testing.T) {
 	}
 	w.chunks.chunks = nil
 	reads := w.Stats().DiskReads
-	if check(36, 40, 41); w.Stats().DiskReads != reads {
+	check(36, 40, 41)
+	if w.Stats().DiskReads != reads {
 		t.Error("a preloaded entry was read from the disk")
 	}
 	_, err := s.TruncateSuffix(39)

@@ -80,7 +80,8 @@ func (f pacedFile) ReadAt(p []byte, off int64) (n int, err error) {
 			return n, err
 		}
 		k, err := f.File.ReadAt(piece, off+int64(n))
-		if n += k; err != nil {
+		n += k
+		if err != nil {
 			return n, err
 		}
 	}

@@ -18,7 +18,8 @@ func TestSyncTime(t *testing.T) {
 		{20, 4096, 2}, {20, 4096, 2}, {20, 4096, 2}, {20, 4096, 20},
 		{5, 1 << 20, 5},
 	} {
-		if w.syncTime.observe(time.Duration(step.took), step.bytes); w.SyncTime() != time.Duration(step.want) {
+		w.syncTime.observe(time.Duration(step.took), step.bytes)
+		if w.SyncTime() != time.Duration(step.want) {
 			t.Errorf("step %d: %d, want %d", i, w.SyncTime(), step.want)
 		}
 	}

@@ -16,7 +16,8 @@ func checkEntries(t *testing.T, w *WAL, count uint64, size func(index uint64) in
 	t.Helper()
 	for i := uint64(1); i <= count; i++ {
 		var e Entry
-		if must(t, w.Shard(0).Get(i, &e)); !bytes.Equal(e.Data, payload(i, size(i))) {
+		must(t, w.Shard(0).Get(i, &e))
+		if !bytes.Equal(e.Data, payload(i, size(i))) {
 			t.Fatalf("entry %d changed", i)
 		}
 	}
@@ -159,7 +160,8 @@ func TestLargeBatchesAreWrittenWithZerosOnASlowDisk(t *testing.T) {
 	size := func(uint64) int { return zeroBatchMax + 100_000 }
 	var index uint64
 	for ahead := int64(0); ahead <= zeroBytes; ahead = w.tail.seg.zeroed - w.tail.off {
-		if index++; index > 100 {
+		index++
+		if index > 100 {
 			t.Fatal("no long cycle")
 		}
 		w.syncTime.estimate.Store(int64(500 * time.Millisecond))

@@ -145,7 +145,8 @@ func (r *results) rows(sets ...string) []row {
 		}
 		figures := []figure{rate}
 		if l.Latency {
-			if figures = []figure{p50}; l.W.Timed {
+			figures = []figure{p50}
+			if l.W.Timed {
 				figures = append(figures, p99)
 			}
 		}

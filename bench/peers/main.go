@@ -357,7 +357,8 @@ func measurePart(ctx context.Context, o options, set string, resume func(stored,
 	}
 	r, ctx, cancel := newRunner(ctx, o)
 	defer cancel()
-	if o.again = o.again && resume != nil; o.again {
+	o.again = o.again && resume != nil
+	if o.again {
 		o.out = cmp.Or(o.out, reportDir)
 		if err := r.saveTo(o, resume); err != nil {
 			return err

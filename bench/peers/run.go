@@ -231,7 +231,8 @@ func (r *runner) line(ctx context.Context, l line) lineResult {
 		var this round
 		for attempt := 1; ; attempt++ {
 			began := time.Now()
-			if this = r.round(ctx, l, order); this.Disturbed == "" {
+			this = r.round(ctx, l, order)
+			if this.Disturbed == "" {
 				break
 			}
 			r.view.note("  disturbed: %s", this.Disturbed)
@@ -323,7 +324,8 @@ func (r *runner) turn(ctx context.Context, l line, who contender) measurement {
 	for attempt := 1; ; attempt++ {
 		began := time.Now()
 		m, err := r.measure(ctx, l, who)
-		if m.Contender = who; err != nil {
+		m.Contender = who
+		if err != nil {
 			m.Error = err.Error()
 		}
 		r.view.measured(&m, time.Since(began))

@@ -112,7 +112,8 @@ func runWorker(ctx context.Context, c cluster, language, way string, w bench.Wor
 	switch c := c.(type) {
 	case *tercetCluster:
 		backlog := w
-		if total = w.Messages; w.Publishers > 0 {
+		total = w.Messages
+		if w.Publishers > 0 {
 			backlog.Messages = 0
 		}
 		url, err = c.publishJSON(ctx, backlog, fmt.Appendf(nil, `{"text":"%s"}`, strings.Repeat("x", textBytes)))

@@ -132,7 +132,8 @@ func (c *cluster) chooseLocked() {
 			best.usable, best.abandon = context.WithCancel(c.ctx)
 		}
 		c.choice = &choice{node: best, exact: best.status.Exact, usable: best.usable}
-		if c.choice.current, c.choice.replace = context.WithCancel(best.usable); old != nil {
+		c.choice.current, c.choice.replace = context.WithCancel(best.usable)
+		if old != nil {
 			old.replace()
 		}
 		c.opts.Logger.Info("using a node", "node", best.addr, "leader", best.status.Role == link.Leader, "exactly_once", best.status.Exact)
@@ -166,7 +167,8 @@ func (c *cluster) await(ctx context.Context, holds func() bool) bool {
 func (c *cluster) choose(ctx context.Context) (chosen *choice, breaks uint64, _ error) {
 	probing := func(n *node) bool { return n.ended == 0 }
 	if c.await(ctx, func() bool {
-		if chosen = c.choice; chosen == nil || chosen.node.err != nil {
+		chosen = c.choice
+		if chosen == nil || chosen.node.err != nil {
 			return false
 		}
 		breaks = chosen.node.breaks

@@ -106,7 +106,8 @@ func (h *holdLink) open(ctx context.Context, auth []byte, deadline time.Time) (e
 	if h.wire, err = dial(h.choice.current, h.choice.node.addr, &h.c.opts, time.Until(deadline)); err != nil {
 		return err
 	}
-	if h.opener = auth; auth == nil {
+	h.opener = auth
+	if auth == nil {
 		return nil
 	}
 	reply, err := h.wire.ask(auth, time.Until(deadline))

@@ -58,7 +58,8 @@ func (s *session) run() error {
 		err = s.relay(l)
 		stop()
 		var ended bool
-		if unanswered, ended = s.unlink(l, err); ended {
+		unanswered, ended = s.unlink(l, err)
+		if ended {
 			return nil
 		}
 		if _, refused := errors.AsType[replyError](err); refused || errors.Is(err, errMemory) {
@@ -74,7 +75,8 @@ func (s *session) run() error {
 		if s.c.cluster.recheck(s.ctx, l.node, l.breaks) && errors.Is(err, io.EOF) {
 			return nil
 		}
-		if failures++; failures > failuresMax {
+		failures++
+		if failures > failuresMax {
 			return err
 		}
 	}
@@ -152,7 +154,8 @@ func (s *session) open() (_ *upstream, err error) {
 		l.reserve = s.c.reserve
 		stop := context.AfterFunc(s.ctx, l.reset)
 		err = s.rebuild(l)
-		if stop(); err != nil {
+		stop()
+		if err != nil {
 			l.close()
 		}
 	}
@@ -187,7 +190,8 @@ func (s *session) rebuild(l *upstream) error {
 	unanswered := slices.Clone(s.queue[:unsent])
 	s.mu.Unlock()
 	state, required, more := s.state.rebuild()
-	if commands = append(commands, state...); len(commands) > 0 {
+	commands = append(commands, state...)
+	if len(commands) > 0 {
 		if _, err := l.Write(commands); err != nil {
 			return err
 		}

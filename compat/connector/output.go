@@ -29,7 +29,8 @@ type output struct {
 }
 
 func (o *output) write(reply []byte) {
-	if o.position += int64(len(reply)); len(o.buf)+len(reply) <= batchBytes {
+	o.position += int64(len(reply))
+	if len(o.buf)+len(reply) <= batchBytes {
 		o.buf = append(o.buf, reply...)
 		return
 	}
@@ -38,7 +39,8 @@ func (o *output) write(reply []byte) {
 }
 
 func (o *output) flush() error {
-	if o.send(o.buf); cap(o.buf) > batchBytes/4 {
+	o.send(o.buf)
+	if cap(o.buf) > batchBytes/4 {
 		o.buf = nil
 	}
 	o.buf = o.buf[:0]

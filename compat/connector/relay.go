@@ -71,7 +71,8 @@ func (s *session) prepareRead(l *upstream) error {
 		return errMove
 	case !l.exact || s.sent == 0:
 	case l.leaving: // its commands are blocked, or its node has stalled
-		if wait = s.c.opts.Silence - now.Sub(l.heard); wait <= 0 {
+		wait = s.c.opts.Silence - now.Sub(l.heard)
+		if wait <= 0 {
 			return errMove
 		}
 	case now.Sub(l.opened) > refreshAfter && now.Sub(s.queue[0].sentAt) > refreshAfter && now.Sub(l.heard) > refreshEvery:
@@ -151,7 +152,8 @@ func (s *session) takeReply(l *upstream, r *request, reply []byte) error {
 		r.pop.End(hasElements(reply), link.Unknown(reply))
 		r.pop.Queued(s.out.position + int64(len(reply)))
 	}
-	if s.out.write(reply); last {
+	s.out.write(reply)
+	if last {
 		return errDone
 	}
 	return nil

@@ -97,7 +97,8 @@ var ping, discard = encode("PING"), encode("DISCARD")
 // transaction of an EXEC.
 func (r *request) answer(text string) {
 	r.reply, r.kind, r.pops = errorReply(text), local, false
-	if r.raw = ping; r.name == "exec" {
+	r.raw = ping
+	if r.name == "exec" {
 		r.raw = discard
 	}
 }

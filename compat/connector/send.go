@@ -66,7 +66,8 @@ func (s *session) fillBatchLocked() (large []byte) {
 	for large == nil && len(s.batch) < batchBytes && s.maySendLocked() {
 		r := s.queue[s.sent]
 		if r.kind == pinning && !s.pinned {
-			if s.pinned = true; l.exact {
+			s.pinned = true
+			if l.exact {
 				s.batch = link.AppendFrame(s.batch, link.Detach)
 			}
 		}
@@ -94,7 +95,8 @@ func (s *session) announceLocked(r *request, now time.Time) {
 	if !again {
 		r.sentAt, r.since, r.fenced = now, l.node.index.Load(), true
 	}
-	if r.fenced = r.fenced && l.exact; !l.exact {
+	r.fenced = r.fenced && l.exact
+	if !l.exact {
 		return
 	}
 	if len(s.batch) == 0 {
@@ -124,7 +126,8 @@ func (s *session) answerLocked(r *request, text string) {
 
 func (s *session) dequeueLocked() {
 	s.resizeLocked(-s.queue[0].size())
-	if s.queue[0] = nil; len(s.queue) == 1 && cap(s.queue) <= 64 {
+	s.queue[0] = nil
+	if len(s.queue) == 1 && cap(s.queue) <= 64 {
 		s.queue = s.queue[:0]
 	} else {
 		s.queue = s.queue[1:]

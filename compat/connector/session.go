@@ -90,7 +90,8 @@ func (s *session) serve() {
 	defer s.sending.Unlock()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.c.reserve(-s.reserved); len(s.queue) == 0 {
+	s.c.reserve(-s.reserved)
+	if len(s.queue) == 0 {
 		s.c.reuse(s.id)
 	}
 }
@@ -115,7 +116,8 @@ func (s *session) interrupt() {
 	s.client.Close()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.linked.Broadcast(); s.link != nil {
+	s.linked.Broadcast()
+	if s.link != nil {
 		s.link.reset()
 	}
 }

@@ -70,7 +70,8 @@ func (s *state) set(r *request) {
 		s.name = string(r.args()[2])
 	case "client|setinfo":
 		args := r.args()
-		if s.setSetting(command.Lower(args[2]), r); command.Is(args[2], "lib-name") {
+		s.setSetting(command.Lower(args[2]), r)
+		if command.Is(args[2], "lib-name") {
 			s.library = string(args[3])
 		}
 	case "select", "client|no-evict", "client|no-touch":

@@ -92,7 +92,8 @@ func (w *wire) fill() error {
 	}
 	w.start = 0
 	n, err := w.Read(w.buf[len(w.buf):cap(w.buf)])
-	if w.buf = w.buf[:len(w.buf)+n]; n > 0 {
+	w.buf = w.buf[:len(w.buf)+n]
+	if n > 0 {
 		return nil
 	}
 	return err

@@ -77,7 +77,8 @@ func newWorld(t testing.TB, c config) *world {
 	w := &world{t: t, nodes: nodetest.Start(t, 3)}
 	for _, n := range w.nodes {
 		o := c.node
-		if o.Backend, o.Limits.RequestTimeout = n, time.Minute; c.unfinalized {
+		o.Backend, o.Limits.RequestTimeout = n, time.Minute
+		if c.unfinalized {
 			o.Backend = unfinalized{n}
 		} else if c.doubts != nil {
 			o.Backend = doubting{n, c.doubts}
@@ -175,7 +176,8 @@ func (g *gate) serve(l *faultproxy.Link) {
 	p := &passage{Link: l, gate: g, closed: make(chan struct{}), commands: math.MaxInt, replies: math.MaxInt}
 	g.mu.Lock()
 	refusing := g.refusing
-	if g.passages = append(g.passages, p); g.silent {
+	g.passages = append(g.passages, p)
+	if g.silent {
 		p.commands, p.replies = 0, 0
 	}
 	g.mu.Unlock()

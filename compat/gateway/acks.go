@@ -90,7 +90,8 @@ func (a *ackBatcher) next(at ackKey) {
 	reply, err := a.g.settle(ctx, &c)
 	cancel()
 	for _, j := range jobs {
-		if j.err = err; err == nil {
+		j.err = err
+		if err == nil {
 			j.codes, reply.Codes = reply.Codes[:len(j.receipts):len(j.receipts)], reply.Codes[len(j.receipts):]
 		}
 		close(j.done)

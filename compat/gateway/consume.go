@@ -201,7 +201,8 @@ func (g *Gateway) byID(ctx context.Context, c *proto.ReceiveID, peek, stale bool
 		if err != nil {
 			return reply, err
 		}
-		if reply.Code = errs.Duplicate; found.Code == errs.MessageNotFound {
+		reply.Code = errs.Duplicate
+		if found.Code == errs.MessageNotFound {
 			reply.Code = errs.MessageNotFound
 		}
 		reply.Original = original
@@ -307,7 +308,8 @@ func (g *Gateway) settle(ctx context.Context, c *proto.Settle) (raft.Reply, erro
 			return errs.New(errs.Internal, "malformed upstream response to the settle script: %d codes for %d leases", len(codes), len(asked))
 		}
 		for i, code := range codes {
-			if reply.Codes[asked[i]] = settleCodes[code]; code == "rejected" {
+			reply.Codes[asked[i]] = settleCodes[code]
+			if code == "rejected" {
 				reply.Count++
 			}
 		}

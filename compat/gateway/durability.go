@@ -238,7 +238,8 @@ func probe(ctx context.Context, c valkey.Client, t Target, w Worth) (Report, err
 		}
 	}
 	err = c.Do(ctx, c.B().Eval().Script(luaAllowOOM+lua("clock")+"return now").Numkeys(1).Key(probePrefix+"probe").Arg("").Build()).Error()
-	if r.clock.inScripts = err == nil; isServerError(err) && !notWritable(err) && len(r.Problems) == 0 {
+	r.clock.inScripts = err == nil
+	if isServerError(err) && !notWritable(err) && len(r.Problems) == 0 {
 		remark("scripts cannot call TIME, like on ElastiCache Serverless: the gateway passes them the server's time, exact to one round trip")
 	}
 	err = one.Do(ctx, one.B().Wait().Numreplicas(0).Timeout(1).Build()).Error()

@@ -47,7 +47,8 @@ func TestFailedMessageIsParkedWhenItExpires(t *testing.T) {
 		for _, entries := range []string{"2", "0"} {
 			kept := "{" + topic + "}:tercet:kept"
 			r.Do("ZUNIONSTORE", kept, "1", kept, "WEIGHTS", "0") // an hour has passed
-			if a.sweep(topic); r.Do("XLEN", topic) != entries {
+			a.sweep(topic)
+			if r.Do("XLEN", topic) != entries {
 				t.Fatalf("%s: %s entries, want %s", topic, r.Do("XLEN", topic), entries)
 			}
 			expire(r, topic)

@@ -57,7 +57,8 @@ func TestFailover(t *testing.T) {
 							continue
 						}
 						mu.Lock()
-						if outcomes[r.status]++; r.status == 201 {
+						outcomes[r.status]++
+						if r.status == 201 {
 							acked[body] = true
 							confirmed.Add(1)
 						}
@@ -237,7 +238,8 @@ func TestLostLease(t *testing.T) {
 	for _, method := range []string{"PATCH", "DELETE"} {
 		var r answer
 		testenv.Until(t, "an answer about the lease that is lost", func() error {
-			if r = gates[0].call(method, "/api/v3/topic/t/consumer/g/lease/"+lost.Receipt, `{"visibilityTimeoutSeconds":60}`); r.status >= 500 {
+			r = gates[0].call(method, "/api/v3/topic/t/consumer/g/lease/"+lost.Receipt, `{"visibilityTimeoutSeconds":60}`)
+			if r.status >= 500 {
 				return fmt.Errorf("%d %s", r.status, r.body)
 			}
 			return nil
@@ -282,7 +284,8 @@ func TestLeasesThroughFailovers(t *testing.T) {
 				l := &lease{granted: time.Now()}
 				m := parse(t, got)[0] // the second one is left to run out
 				mu.Lock()
-				if leases[m.ID] = append(leases[m.ID], l); len(leases[m.ID]) > 1 {
+				leases[m.ID] = append(leases[m.ID], l)
+				if len(leases[m.ID]) > 1 {
 					again.Add(1)
 				}
 				mu.Unlock()
@@ -370,7 +373,8 @@ func TestClusterFailover(t *testing.T) {
 	defer cancel()
 	var clients []*clientRef
 	_ = a.g.up.call(ctx, false, func(c valkey.Client) error {
-		if clients = append(clients, a.g.up.current.Load()); len(clients) == 7 {
+		clients = append(clients, a.g.up.current.Load())
+		if len(clients) == 7 {
 			cancel()
 		}
 		return c.Do(ctx, c.B().Xlen().Key("t").Build()).Error()
@@ -386,7 +390,8 @@ func TestNoSlot(t *testing.T) {
 	u.current.Store(&clientRef{since: time.Now()})
 	tries := 0
 	err := u.call(t.Context(), false, func(valkey.Client) error {
-		if tries++; tries == 1 {
+		tries++
+		if tries == 1 {
 			return valkey.ErrNoSlot
 		}
 		return nil
@@ -713,7 +718,8 @@ func TestRefusedLogin(t *testing.T) {
 	go func() {
 		var res answer
 		for range 2 { // the first may meet the connection that was broken off
-			if res, _ = a.try(t.Context(), "POST", "/api/v3/topic/t", "y", "Vqs-Idempotency-Key", "k"); res.status == 201 {
+			res, _ = a.try(t.Context(), "POST", "/api/v3/topic/t", "y", "Vqs-Idempotency-Key", "k")
+			if res.status == 201 {
 				break
 			}
 		}

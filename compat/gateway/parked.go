@@ -42,7 +42,8 @@ func (g *Gateway) listParked(ctx context.Context, q proto.Query) (next uint64, p
 		for i := range rows {
 			size += len(rows[i].Delivery.Body)
 		}
-		if page = append(page, rows...); err != nil || next == 0 || len(page) >= q.Max || size >= listBytes {
+		page = append(page, rows...)
+		if err != nil || next == 0 || len(page) >= q.Max || size >= listBytes {
 			break
 		}
 	}

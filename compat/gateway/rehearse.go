@@ -47,7 +47,8 @@ func Rehearse(ctx context.Context, o Options, report func(step string, err error
 		r := rehearsal{g: g, ctx: ctx, topic: prefix + name, err: ctx.Err()}
 		step(&r)
 		keys = slices.Concat(keys, keysOf(r.topic, scratchName), []string{keyIndex(r.topic), idempotencyKey(r.topic, "", scratchName)})
-		if report(name, r.err); r.err != nil {
+		report(name, r.err)
+		if r.err != nil {
 			failed = append(failed, name)
 		}
 	}

@@ -45,7 +45,8 @@ func TestRehearse(t *testing.T) {
 		ctx, interrupt := context.WithCancel(t.Context())
 		defer interrupt()
 		err := Rehearse(ctx, Options{Target: target}, func(step string, err error) {
-			if t.Log(step, err); step == interruptAfter {
+			t.Log(step, err)
+			if step == interruptAfter {
 				interrupt()
 			}
 		})

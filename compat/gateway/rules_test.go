@@ -230,7 +230,8 @@ func TestSameAsCluster(t *testing.T) {
 		do := func(action ...any) {
 			text := fmt.Sprint(action...)
 			want, got := c.do(text), g.do(text)
-			if trace = append(trace, text+" => "+want); got != want {
+			trace = append(trace, text+" => "+want)
+			if got != want {
 				t.Fatalf("%+v\n%s\nthe gateway: %s", p, strings.Join(trace, "; "), got)
 			}
 		}
@@ -418,8 +419,11 @@ func (q *queue) do(action string) string {
 	for _, word := range words[1:] {
 		if name, value, ok := strings.Cut(word, "="); !ok {
 			operands = append(operands, word)
-		} else if options[name] = value; optionHeaders[name] != "" {
-			headers = append(headers, optionHeaders[name], value)
+		} else {
+			options[name] = value
+			if optionHeaders[name] != "" {
+				headers = append(headers, optionHeaders[name], value)
+			}
 		}
 	}
 	if len(operands) == 0 {
@@ -448,7 +452,8 @@ func (q *queue) act(verb, m string, options map[string]string, headers []string)
 		}
 		for _, d := range parse(q.t, got) {
 			name := strings.TrimSpace(string(d.Body))
-			if results = append(results, fmt.Sprint(name, "#", d.Count)); options["lease"] != "0" {
+			results = append(results, fmt.Sprint(name, "#", d.Count))
+			if options["lease"] != "0" {
 				q.receipts[name] = d.Receipt
 			}
 		}

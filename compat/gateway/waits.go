@@ -171,7 +171,8 @@ func (w *waits) watch(ctx context.Context, topic string, a *watcher) {
 			if err != nil {
 				return err
 			}
-			if cursor = "0-0"; len(last) > 0 {
+			cursor = "0-0"
+			if len(last) > 0 {
 				cursor = last[0].ID
 			}
 			return nil
@@ -185,7 +186,8 @@ func (w *waits) watch(ctx context.Context, topic string, a *watcher) {
 		}
 		w.mu.Lock()
 		w.wakeAll(a)
-		if idle = len(a.waiting) == 0; idle {
+		idle = len(a.waiting) == 0
+		if idle {
 			delete(w.byTopic, topic)
 		}
 		w.mu.Unlock()

@@ -82,7 +82,8 @@ func (b *Buffer) Bool(v bool) {
 func (b *Buffer) Bulk(p []byte) {
 	// The elements of a collection are mostly short, and formatting their lengths would take longer than copying them.
 	if n, out := len(p), b.B; n < 100 && n+len("$99\r\n\r\n") <= cap(out)-len(out) {
-		if out = append(out, '$'); n >= 10 {
+		out = append(out, '$')
+		if n >= 10 {
 			out = append(out, '0'+byte(n/10))
 		}
 		out = append(out, '0'+byte(n%10), '\r', '\n')

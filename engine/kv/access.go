@@ -46,7 +46,8 @@ func (k *Keyspace) String(key Key) (value []byte, err error) {
 		switch o := k.openIn(key.DB, key.Name); o.kind {
 		case KindNone:
 		case KindString:
-			if value = k.stringOf(o); value == nil {
+			value = k.stringOf(o)
+			if value == nil {
 				value = []byte{}
 			}
 		default:
@@ -105,7 +106,8 @@ func (k *Keyspace) Flush() error { return k.do(k.flushAll) }
 // visits none and returns false.
 func (k *Keyspace) EachKey(db int, most uint64, visit func(Key)) (listed bool, err error) {
 	err = k.do(func() {
-		if listed = k.size(db) <= most; listed {
+		listed = k.size(db) <= most
+		if listed {
 			k.scanHeaders(db, 0, func(_ uint64, name []byte, _ *header) bool {
 				visit(Key{DB: db, Name: name})
 				return true

@@ -24,7 +24,8 @@ func parseBitfield(args [][]byte) (ops []bitfieldOp) {
 		op := bitfieldOp{name: lower(args[0]), overflow: overflow}
 		switch {
 		case op.name == "overflow" && len(args) >= 2:
-			if overflow = lower(args[1]); overflow != "wrap" && overflow != "sat" && overflow != "fail" {
+			overflow = lower(args[1])
+			if overflow != "wrap" && overflow != "sat" && overflow != "fail" {
 				fail("ERR Invalid OVERFLOW type specified")
 			}
 			args = args[2:]
@@ -34,7 +35,8 @@ func parseBitfield(args [][]byte) (ops []bitfieldOp) {
 			fail(errSyntax)
 		}
 		op.signed, op.width = bitfieldTypeArg(args[1])
-		if op.offset, args = bitOffsetArg(args[2], op.width), args[3:]; op.name != "get" {
+		op.offset, args = bitOffsetArg(args[2], op.width), args[3:]
+		if op.name != "get" {
 			op.argument, args = intArg(args[0]), args[1:]
 		}
 		ops = append(ops, op)
@@ -107,7 +109,8 @@ func cmdBitfield(mayWrite bool) func(*Keyspace, [][]byte) Value {
 		replies, changed := make([]Value, len(ops)), s.extend(end)
 		for i, op := range ops {
 			old := op.wrap(s.bitsAt(op.offset, op.width))
-			if replies[i] = Int(old); op.name == "get" {
+			replies[i] = Int(old)
+			if op.name == "get" {
 				continue
 			}
 			n, ok := op.result(old)
@@ -115,7 +118,8 @@ func cmdBitfield(mayWrite bool) func(*Keyspace, [][]byte) Value {
 				replies[i] = Null
 				continue
 			}
-			if changed = s.setBits(op.offset, op.width, uint64(n)) || changed; op.name == "incrby" {
+			changed = s.setBits(op.offset, op.width, uint64(n)) || changed
+			if op.name == "incrby" {
 				replies[i] = Int(n)
 			}
 		}

@@ -230,7 +230,8 @@ func cmdBitOp(k *Keyspace, args [][]byte) Value {
 			c = append(c, make([]byte, min(chunkBytes, size-i*chunkBytes)-len(c))...)
 			subtle.XORBytes(c, c, allOnes)
 		}
-		if k.spend(writeWork + len(c)); len(c) > 0 {
+		k.spend(writeWork + len(c))
+		if len(c) > 0 {
 			chunks[i] = c
 		}
 	}

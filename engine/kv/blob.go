@@ -62,7 +62,8 @@ func (k *Keyspace) readBlob(b blob) []byte {
 
 // blobReply returns a blob as a reply. It reads nothing if that does not fit.
 func (k *Keyspace) blobReply(b blob) Value {
-	if k.reserve(b.size); !k.InChunks {
+	k.reserve(b.size)
+	if !k.InChunks {
 		return Bulk(k.readBlob(b))
 	}
 	reply := Value{Type: TypeChunks, Int: int64(b.size), Items: k.Arena.newValues(chunksOf(b.size))}

@@ -43,7 +43,8 @@ func (m *memory) wantNoRows() {
 func (m *memory) wantCheap(command, want string, reads int) {
 	m.tb.Helper()
 	before := *m.rows
-	if m.want(command, want); m.rows.written-before.written > 3*chunkBytes || m.rows.reads-before.reads > reads {
+	m.want(command, want)
+	if m.rows.written-before.written > 3*chunkBytes || m.rows.reads-before.reads > reads {
 		m.tb.Errorf("%s read %d rows and wrote %d bytes", command, m.rows.reads-before.reads, m.rows.written-before.written)
 	}
 }
@@ -157,7 +158,8 @@ func TestDeletedListIsFreedInSteps(t *testing.T) {
 			t.Errorf("%s: 100 blobs were freed in %d steps of 10", command, calls)
 		}
 		m.do("DEL", "l", "short")
-		if m.DB = 1; command == "MOVE l 1" {
+		m.DB = 1
+		if command == "MOVE l 1" {
 			m.want("LINDEX l 99", "99"+strings.Repeat("x", inlineBytes))
 			m.want("LTRIM l 99 99", "OK")
 			m.checkRows("l")

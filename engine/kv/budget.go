@@ -59,7 +59,8 @@ func (k *Keyspace) allocate(n int) {
 }
 
 func (b *Budget) allocate(n int) {
-	if b.Unchecked += n; b.Unchecked < memoryStep {
+	b.Unchecked += n
+	if b.Unchecked < memoryStep {
 		return
 	}
 	b.Unchecked = 0

@@ -174,7 +174,8 @@ func (t *changeTable) seek(h runHeap, from []byte) runHeap {
 			first := sort.Search(len(run), func(i int) bool {
 				return run[i].head > head || run[i].head == head && t.at(run[i].n).key >= string(from)
 			})
-			if rest = rest[:start]; first < len(run) {
+			rest = rest[:start]
+			if first < len(run) {
 				h = append(h, run[first:])
 			}
 		}
@@ -190,7 +191,8 @@ func (h runHeap) first() int { return h[0][0].n }
 
 // next removes the lowest change.
 func (t *changeTable) next(h runHeap) runHeap {
-	if h[0] = h[0][1:]; len(h[0]) == 0 {
+	h[0] = h[0][1:]
+	if len(h[0]) == 0 {
 		h[0], h = h[len(h)-1], h[:len(h)-1]
 	}
 	t.siftDown(h, 0)

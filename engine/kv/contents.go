@@ -26,7 +26,8 @@ func (k *Keyspace) copy(from, to *object) {
 			k.spend(source.count * writeWork)
 		}
 		source.collect(&all, 0, source.count)
-		if t.page(all); from.kind == KindZSet {
+		t.page(all)
+		if from.kind == KindZSet {
 			(&zset{t}).indexAll(all)
 		}
 		to.body = t.appendTo(nil)

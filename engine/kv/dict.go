@@ -83,7 +83,8 @@ func (d *dict) integerRank(member []byte) int {
 		var other []byte
 		other, _, rest = cutEntry(rest)
 		var m int64
-		if m, isInteger = parseInt(other); isInteger && m > n {
+		m, isInteger = parseInt(other)
+		if isInteger && m > n {
 			return rank
 		}
 	}
@@ -122,7 +123,8 @@ func (d *dict) resize(event string, names [][]byte, edit func(name []byte)) int 
 	for _, name := range names {
 		edit(name)
 	}
-	if d.update(); d.count != before {
+	d.update()
+	if d.count != before {
 		d.save()
 		d.k.notifyRemoval(keyevent.Set, event, d.o)
 	}

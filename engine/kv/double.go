@@ -49,7 +49,8 @@ func appendDouble(b []byte, f float64, convert func(float64) (digits uint64, las
 	case plain:
 		text = append(append(append(text, "0."...), zeros[:-whole]...), digits...)
 	default:
-		if text = append(text, digits[0]); len(digits) > 1 {
+		text = append(text, digits[0])
+		if len(digits) > 1 {
 			text = append(append(text, '.'), digits[1:]...)
 		}
 		sign := "e+"

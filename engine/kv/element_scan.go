@@ -51,7 +51,8 @@ func (s *elementScan) parse(args [][]byte, kind Kind) {
 		switch option, more := lower(args[i]), i+1 < len(args); {
 		case option == "count" && more:
 			i++
-			if s.left = intArg(args[i]); s.left < 1 {
+			s.left = intArg(args[i])
+			if s.left < 1 {
 				fail(errSyntax)
 			}
 		case option == "match" && more:
@@ -86,7 +87,8 @@ func (s *elementScan) add(name []byte) bool {
 	if s.pattern != "*" {
 		steps := 0
 		matches := glob.MatchCounting(s.pattern, string(name), &steps)
-		if s.k.spend(steps); !matches {
+		s.k.spend(steps)
+		if !matches {
 			return false
 		}
 	}

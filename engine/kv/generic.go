@@ -22,7 +22,8 @@ func (o *object) key() Key { return Key{o.db, o.name} }
 
 func (k *Keyspace) del(key Key) bool {
 	o := k.openIn(key.DB, key.Name)
-	if k.cancelHolds(key); o.stored.kind == KindNone {
+	k.cancelHolds(key)
+	if o.stored.kind == KindNone {
 		return false
 	}
 	k.remove(o)
@@ -218,7 +219,8 @@ func expireCommand(unit int64, absolute bool) func(*Keyspace, [][]byte) Value {
 			return Int(0)
 		}
 		o.expiry = expiry
-		if k.save(o); o.kind == KindNone {
+		k.save(o)
+		if o.kind == KindNone {
 			k.cancelHolds(o.key())
 		}
 		k.notifyExpiry(o)

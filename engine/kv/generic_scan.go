@@ -89,7 +89,8 @@ func cmdKeys(k *Keyspace, args [][]byte) Value {
 	}
 	for s := (ScanStep{Count: scanKeysMax, Match: string(args[1])}); ; {
 		k.allocate(len(names) * valueBytes * 5 / 4) // the list may be copied
-		if names, s.Cursor = k.listKeys(s, names); s.Cursor == 0 {
+		names, s.Cursor = k.listKeys(s, names)
+		if s.Cursor == 0 {
 			return Array(names)
 		}
 	}
@@ -100,7 +101,8 @@ func (k *Keyspace) pickKey() (picked []byte) {
 	left := scanKeysMax
 	for _, from := range []uint64{k.Seed & cursorMax, 0} {
 		resume := k.scanHeaders(k.DB, from, func(_ uint64, name []byte, h *header) bool {
-			if left--; !k.lapsed(h) {
+			left--
+			if !k.lapsed(h) {
 				picked = append([]byte{}, name...)
 			}
 			return picked == nil && left > 0

@@ -175,7 +175,8 @@ func (h *hash) set(name, value []byte, expiry Expiry) {
 // put stores a field, which may have the blob of the one that it replaces.
 func (h *hash) put(name []byte, f field) {
 	e := f.entry(name)
-	if h.release(name, f.blob); e.tagged {
+	h.release(name, f.blob)
+	if e.tagged {
 		h.fields.o.extended = true
 		h.fields.k.ownID(&h.fields.o.header)
 	}
@@ -191,7 +192,8 @@ func (h *hash) put(name []byte, f field) {
 
 // remove deletes a field, if it exists.
 func (h *hash) remove(name []byte) {
-	if h.release(name, 0); h.tracks() {
+	h.release(name, 0)
+	if h.tracks() {
 		h.edited[string(name)] = nil
 	}
 	h.fields.remove(name)
@@ -226,7 +228,8 @@ func (h *hash) edit(n int, change func()) int {
 	h.allowEdits(n)
 	before := h.fields.count
 	change()
-	if h.fields.update(); h.changed || h.fields.count != before {
+	h.fields.update()
+	if h.changed || h.fields.count != before {
 		h.save()
 	}
 	if h.event != "" {
@@ -244,7 +247,8 @@ func (h *hash) save() {
 	h.fields.update()
 	moved := len(h.deadlines.staged) > 0
 	h.deadlines.update()
-	if o.inlineFields, o.lastDeadline = !h.fields.paged, 0; h.deadlines.count == 0 {
+	o.inlineFields, o.lastDeadline = !h.fields.paged, 0
+	if h.deadlines.count == 0 {
 		o.firstDeadline = 0
 	} else if moved {
 		o.firstDeadline = h.deadline(0)
@@ -286,7 +290,8 @@ func (h *hash) copyTo(to *object) {
 	h.deadlines.collect(&deadlines, 0, h.deadlines.count)
 
 	c := hash{fields: dict{tree{k: k, o: to, count: fields.count, inline: h.fields.inline}, KindHash}, deadlines: tree{k: k, o: to, deadlines: true}}
-	if c.deadlines.page(deadlines); h.fields.paged {
+	c.deadlines.page(deadlines)
+	if h.fields.paged {
 		c.fields.page(fields)
 	}
 	for i, f := range large {

@@ -32,7 +32,8 @@ func TestFieldExpiry(t *testing.T) {
 	m.want("MOVE g 1", "1")
 	m.DB = 1
 	m.want("TTL g", "-1")
-	if m.Now += 7499; m.sweep(10) != 0 {
+	m.Now += 7499
+	if m.sweep(10) != 0 {
 		t.Error("a field was reclaimed early")
 	}
 	m.want("EXISTS g", "1")
@@ -125,7 +126,8 @@ func TestFieldExpiryModel(t *testing.T) {
 			}
 			m.Now += int64(r.IntN(8))
 			maps.DeleteFunc(model, func(_ string, f modelField) bool { return f.at != 0 && f.at <= m.Now })
-			if replica.Now, *replica.Sweeper = m.Now, (Sweeper{}); step%3 == 0 {
+			replica.Now, *replica.Sweeper = m.Now, (Sweeper{})
+			if step%3 == 0 {
 				m.Sweep(3)
 				replica.Sweep(3)
 			}
@@ -158,7 +160,8 @@ func TestLengthReportsTheLastExpiryItCounts(t *testing.T) {
 	m.do("HSETEX", "h", "PX", "1", "FIELDS", "1", "a", "v")
 	m.do("HSETEX", "h", "PX", "2", "FIELDS", "1", "b", "v")
 	m.Now += 3
-	if m.want("HLEN h", "1"); m.Lapsed != m.Now-1 {
+	m.want("HLEN h", "1")
+	if m.Lapsed != m.Now-1 {
 		t.Errorf("Lapsed is %d at %d", m.Lapsed, m.Now)
 	}
 }

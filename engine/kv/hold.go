@@ -111,14 +111,16 @@ func (k *Keyspace) slotRow(h *holder, number uint32) []byte {
 }
 
 func (k *Keyspace) openSlot(h *holder, number uint32) (s slot) {
-	if s.Slot = number; uint64(number) >= h.slots {
+	s.Slot = number
+	if uint64(number) >= h.slots {
 		return s
 	}
 	r := codec.Reader{Rest: k.get(k.slotRow(h, number))}
 	if r.Rest == nil {
 		return s
 	}
-	if s.Sequence = r.Uvarint(); len(r.Rest) > 0 {
+	s.Sequence = r.Uvarint()
+	if len(r.Rest) > 0 {
 		s.from, s.key.DB, s.epoch, s.order = source(r.UpTo(uint64(plainSet))), int(r.UpTo(Databases-1)), r.Uvarint(), r.Uvarint()
 		s.blob, s.returned = blobRef{r.Uvarint(), int(r.Uvarint())}, int(r.Uvarint())
 		s.key.Name, s.inline = r.Bytes(), r.Bytes()
@@ -164,7 +166,8 @@ func (k *Keyspace) writePages(h *hold, elements [][]byte) {
 		}
 		binary.BigEndian.PutUint32(pages[head:], uint32(len(pages)-head-pageHeadBytes))
 	}
-	if h.blob.size = len(pages); len(pages) <= inlineBytes {
+	h.blob.size = len(pages)
+	if len(pages) <= inlineBytes {
 		h.inline = pages
 		return
 	}
@@ -252,7 +255,8 @@ func (k *Keyspace) cancelHolds(key Key) {
 	}
 	row := k.heldKeyRow(key)
 	_, found, err := k.Rows.Get(row)
-	if check(err); found {
+	check(err)
+	if found {
 		k.delete(row)
 		k.wroteNoKey()
 	}

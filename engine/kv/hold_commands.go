@@ -58,7 +58,8 @@ func (t Ticket) AppendTo(b []byte) []byte { return appendUvarints(b, uint64(t.Sl
 
 func appendTickets(tickets []Ticket, arg []byte) []Ticket {
 	for r := (codec.Reader{Rest: arg}); len(r.Rest) > 0; {
-		if tickets = append(tickets, Ticket{uint32(r.UpTo(1<<32 - 1)), r.Uvarint()}); r.Failed || len(tickets) > TicketsMax {
+		tickets = append(tickets, Ticket{uint32(r.UpTo(1<<32 - 1)), r.Uvarint()})
+		if r.Failed || len(tickets) > TicketsMax {
 			fail(errSyntax)
 		}
 	}
@@ -98,7 +99,8 @@ func cmdHoldPop(k *Keyspace, args [][]byte) Value {
 		holds = holds || n < len(wanted) && wanted[n] != 0 && bytes.Equal(pop[i], key)
 		n++
 	})
-	if s.Ticket, h.beat = tickets[0], h.beat+1; holds {
+	s.Ticket, h.beat = tickets[0], h.beat+1
+	if holds {
 		k.beginHold(&h, &s, from, Key{k.DB, key}, k.lastExpiry)
 		k.writePages(&s.hold, elements)
 	} else {
@@ -142,7 +144,8 @@ func cmdHoldReturn(k *Keyspace, args [][]byte) Value {
 		for more && s.Ticket == t && s.from != 0 {
 			reply, more = k.returnPage(&h, &s, reply)
 		}
-		if k.saveSlot(&h, &s); !more {
+		k.saveSlot(&h, &s)
+		if !more {
 			break
 		}
 		reply[0].Int++
@@ -176,7 +179,8 @@ func (k *Keyspace) returnPage(h *holder, s *slot, reply []Value) ([]Value, bool)
 	fits := (missing || o.kind == s.from.kind()) && k.CheckSeal(s.key) == nil
 	if fits {
 		k.DB = s.key.DB
-		if Lookup(restore[0]).Run(k, restore); missing && held.expiry.At != 0 {
+		Lookup(restore[0]).Run(k, restore)
+		if missing && held.expiry.At != 0 {
 			o = k.open(s.key.Name)
 			o.expiry = held.expiry
 			k.save(o)
@@ -185,7 +189,8 @@ func (k *Keyspace) returnPage(h *holder, s *slot, reply []Value) ([]Value, bool)
 	}
 	k.changed = true
 	reply = append(reply, Array([]Value{Int(s.key.DB), k.bulk(s.key.Name), Int((len(restore) - head) / s.from.width()), Bool(fits)}))
-	if s.returned += pageHeadBytes + size; s.returned == s.blob.size {
+	s.returned += pageHeadBytes + size
+	if s.returned == s.blob.size {
 		k.endHold(h, s)
 	}
 	return reply, true

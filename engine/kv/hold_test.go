@@ -168,7 +168,8 @@ func TestLargeHoldReturnsInSteps(t *testing.T) {
 	m.holdPop(ticket(0, 2), "rpop big")
 	m.Budget = &Budget{Command: limits.StepWorkMax}
 	writes := m.rows.writes
-	if m.internal(HoldReturn, "h", "0", ticket(0, 2)); !m.Budget.Exceeded || m.rows.writes != writes {
+	m.internal(HoldReturn, "h", "0", ticket(0, 2))
+	if !m.Budget.Exceeded || m.rows.writes != writes {
 		t.Error("an element above the budget was not left to a transaction")
 	}
 	m.Budget = nil

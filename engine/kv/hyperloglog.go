@@ -15,7 +15,8 @@ const errSketchFormat = "WRONGTYPE Key is not a valid HyperLogLog string value."
 // openSketch opens a string that is a HyperLogLog, and passes its value to parse, unless the key is missing.
 func (k *Keyspace) openSketch(key []byte, parse func(value []byte) error) *object {
 	o := k.openAs(key, KindString)
-	if k.spend(sketchWork); o.kind == KindNone {
+	k.spend(sketchWork)
+	if o.kind == KindNone {
 		return o
 	}
 	if stringLen(o) > hll.BytesMax {
@@ -36,7 +37,8 @@ func cmdPFAdd(k *Keyspace, args [][]byte) Value {
 	for _, element := range args[2:] {
 		changed = s.Add(element) || changed
 	}
-	if k.editing = true; !changed {
+	k.editing = true
+	if !changed {
 		return Int(0)
 	}
 	s.Invalidate()

@@ -12,7 +12,8 @@ func (c *Command) EachKey(args [][]byte, visit func(i int, flags string)) {
 	flags, others, differ := strings.Cut(c.KeyFlags, "|")
 	each := func(first, last, step int) {
 		for i := first; i <= last; i += step {
-			if visit(i, flags); differ {
+			visit(i, flags)
+			if differ {
 				flags = others
 			}
 		}

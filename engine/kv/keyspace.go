@@ -176,7 +176,8 @@ func (k *Keyspace) bulk(b []byte) Value {
 }
 
 func (k *Keyspace) reserve(n int) {
-	if k.replied += n + replyOverhead; k.replied > k.Room && !k.changed {
+	k.replied += n + replyOverhead
+	if k.replied > k.Room && !k.changed {
 		if k.Budget != nil {
 			k.Budget.Exceeded = true
 		}
@@ -218,7 +219,8 @@ func (k *Keyspace) addTo(key []byte, delta int) uint64 {
 	if t, ok := k.Rows.(*Transaction); ok {
 		t.counting(key, n)
 	}
-	if n += uint64(delta); n == 0 {
+	n += uint64(delta)
+	if n == 0 {
 		k.delete(key)
 	} else {
 		k.set(key, binary.AppendUvarint(k.Arena.newBytes(8), n))

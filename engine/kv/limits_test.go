@@ -36,7 +36,8 @@ func (m *memory) fillSorted(key string, n int) {
 func (m *memory) accesses(f func()) int {
 	m.tb.Helper()
 	before := *m.rows
-	if f(); m.rows.scans != before.scans {
+	f()
+	if m.rows.scans != before.scans {
 		m.tb.Error("rows were scanned")
 	}
 	return m.rows.reads - before.reads + m.rows.writes - before.writes
@@ -152,7 +153,8 @@ func TestJobIsOneRow(t *testing.T) {
 	// A large field is not rewritten with the others.
 	m.do("HSET", "job", "data", strings.Repeat("d", 1<<20))
 	before = m.rows.written
-	if m.want("HINCRBY job attempts 1", "1"); m.rows.written-before > 2*nodeBytes {
+	m.want("HINCRBY job attempts 1", "1")
+	if m.rows.written-before > 2*nodeBytes {
 		t.Errorf("HINCRBY wrote %d bytes", m.rows.written-before)
 	}
 }

@@ -88,7 +88,8 @@ func (l *list) cut(right bool, n int) {
 	size, moved := 0, 0
 	from, to = endRange(l.middle.count, right, endBytes/2)
 	l.middle.walk(from, to, right, func(e entry) bool {
-		if size += len(e.value) + 3; size > endBytes/2 {
+		size += len(e.value) + 3
+		if size > endBytes/2 {
 			return false
 		}
 		moved++

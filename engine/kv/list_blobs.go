@@ -128,7 +128,8 @@ func (l *list) copyTo(to *object) {
 	var all batch
 	var chunks [][][]byte
 	l.walk(0, l.len(), false, func(e entry) bool {
-		if all.add(l.head.k, e); e.tagged {
+		all.add(l.head.k, e)
+		if e.tagged {
 			chunks = append(chunks, k.readChunks(k.blobOf(l.head.o.space, parseBlobRef(e.value))))
 		}
 		return true
@@ -138,7 +139,8 @@ func (l *list) copyTo(to *object) {
 		rest := all.entries
 		for all = (batch{}); len(rest) > 0; {
 			var e entry
-			if e, rest = cutElement(rest); e.tagged {
+			e, rest = cutElement(rest)
+			if e.tagged {
 				ref := blobRef{k.newID(), parseBlobRef(e.value).size}
 				k.writeChunks(k.blobOf(to.space, ref), chunks[0])
 				e, chunks = c.own(ref), chunks[1:]

@@ -101,7 +101,8 @@ func (k *Keyspace) moveElement(from, to []byte, fromRight, toRight bool) Value {
 		return false
 	})
 	reply := source.reply(moved)
-	if source.cut(fromRight, 1); source != target {
+	source.cut(fromRight, 1)
+	if source != target {
 		if moved.tagged {
 			source.disown(parseBlobRef(moved.value))
 			target.own(parseBlobRef(moved.value))
@@ -170,7 +171,8 @@ func (l *list) find(element []byte, reverse bool, n int, skip, count int64) (ind
 	}
 	l.walk(from, to, reverse, func(e entry) bool {
 		if l.equals(e, element) {
-			if skip--; skip < 0 {
+			skip--
+			if skip < 0 {
 				if len(indexes) == cap(indexes) {
 					l.head.k.allocate(10 * len(indexes))
 				}
@@ -216,7 +218,8 @@ func cmdLPos(k *Keyspace, args [][]byte) Value {
 		}
 		switch lower(args[i]) {
 		case "rank":
-			if rank = signedCountArg(args[i+1]); rank == 0 {
+			rank = signedCountArg(args[i+1])
+			if rank == 0 {
 				fail("ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start from the end of the list")
 			}
 		case "count":

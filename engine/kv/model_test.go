@@ -27,7 +27,8 @@ func (m *memory) checkRows(key string) (height int) {
 		switch o.kind {
 		case KindList:
 			l := m.listOf(o)
-			if t, rows = l.middle, len(l.blobsIn(nil, 0, l.len())); uint64(rows) != o.blobs {
+			t, rows = l.middle, len(l.blobsIn(nil, 0, l.len()))
+			if uint64(rows) != o.blobs {
 				m.tb.Fatalf("%d blobs are counted as %d", rows, o.blobs)
 			}
 		case KindHash:
@@ -60,7 +61,8 @@ func (m *memory) checkFields(h *hash) (chunks int) {
 	var deadlines []int64
 	h.fields.each(func(e entry) bool {
 		f := parseField(e)
-		if chunks += chunksOf(f.size) * btoi(f.blob != 0); f.expiry.At != 0 {
+		chunks += chunksOf(f.size) * btoi(f.blob != 0)
+		if f.expiry.At != 0 {
 			if _, _, found := h.deadlines.seek(deadlineKey(f.expiry.At, e.key)); !found {
 				m.tb.Fatalf("%.20q has no deadline", e.key)
 			}
@@ -86,7 +88,8 @@ func (m *memory) checkTree(t *tree) (rows int) {
 		rows++
 		node, entries, last := t.load(number), 0, 0
 		for rest := node; len(rest) > 0; entries++ {
-			if last = len(rest); height == 0 {
+			last = len(rest)
+			if height == 0 {
 				var key []byte
 				key, _, rest = cutEntry(rest)
 				if t.o.kind != KindList && (bytes.Compare(key, low) < 0 || high != nil && bytes.Compare(key, high) >= 0) {
@@ -97,7 +100,8 @@ func (m *memory) checkTree(t *tree) (rows int) {
 			}
 			var c child
 			end := high
-			if c, rest = cutChild(rest); len(rest) > 0 {
+			c, rest = cutChild(rest)
+			if len(rest) > 0 {
 				end, _, _ = cutEntry(rest)
 			}
 			if n := visit(c.node, height-1, low, end); n != c.count || n == 0 {
@@ -128,7 +132,8 @@ func runModel(t *testing.T, step func(m *memory, r *rand.Rand, grow bool), read 
 		steps = 100
 	}
 	for i := range steps {
-		if step(m, r, i%600 < 300); i%50 == 0 {
+		step(m, r, i%600 < 300)
+		if i%50 == 0 {
 			highest = max(highest, m.checkRows("k"))
 			got := texts(m.do(read...))
 			if kvtest.Unordered(read) != 0 {
@@ -251,7 +256,8 @@ func TestHashModel(t *testing.T) {
 					m.want("HGET k "+field, old)
 				}
 				delete(model, field)
-				if command += " " + field; grow {
+				command += " " + field
+				if grow {
 					model[field] = element(r.IntN(10000))
 					command += " " + model[field]
 				}
@@ -268,7 +274,8 @@ func TestRandomCommands(t *testing.T) {
 	for i := range 8000 {
 		g.Large = i < 500 && !testing.Short()
 		args := g.Command()
-		if seen[strings.ToLower(args[0])] = true; i%20 == 0 {
+		seen[strings.ToLower(args[0])] = true
+		if i%20 == 0 {
 			args = []string{"SPOP", "set1", "2"}
 		}
 		if x, y := a.do(args...), b.do(args...); !bytes.Equal(x.AppendTo(nil), y.AppendTo(nil)) {

@@ -104,10 +104,12 @@ func (k *Keyspace) lapsed(h *header) bool {
 func (h *header) encode(arena *Arena) []byte {
 	b := append(arena.newBytes(32+len(h.body)), byte(h.kind)+byte(wideFlag*btoi(h.widest != 0)+extendedFlag*btoi(h.extended)))
 	b = binary.AppendUvarint(b, h.version)
-	if b = codec.AppendVarint(b, h.expiry.At); h.expiry.At != 0 {
+	b = codec.AppendVarint(b, h.expiry.At)
+	if h.expiry.At != 0 {
 		b = codec.AppendVarint(b, h.expiry.Wall)
 	}
-	if b = binary.AppendUvarint(b, h.id); h.widest != 0 {
+	b = binary.AppendUvarint(b, h.id)
+	if h.widest != 0 {
 		b = binary.AppendUvarint(b, uint64(h.widest))
 	}
 	if h.extended {
@@ -124,10 +126,12 @@ func parseHeader(row []byte) header {
 	if h.kind > KindStream {
 		r.Fail()
 	}
-	if h.expiry.At = r.Varint(); h.expiry.At != 0 {
+	h.expiry.At = r.Varint()
+	if h.expiry.At != 0 {
 		h.expiry.Wall = r.Varint()
 	}
-	if h.id = r.Uvarint(); first&wideFlag != 0 {
+	h.id = r.Uvarint()
+	if first&wideFlag != 0 {
 		h.widest = int(r.Uvarint())
 	}
 	if first&extendedFlag != 0 {
@@ -192,7 +196,8 @@ func (k *Keyspace) openIn(db int, name []byte) *object {
 	row := append(slices.Grow(o.row[:0], len(space)+1+cursorBytes+len(name)), space...)
 	*o = object{db: db, name: name, space: row[:len(row):len(row)], row: appendHashed(append(row, rowHeader), name)}
 	if row := k.get(o.row); row != nil {
-		if o.stored = parseHeader(row); !k.lapsed(&o.stored) {
+		o.stored = parseHeader(row)
+		if !k.lapsed(&o.stored) {
 			o.header, o.existed = o.stored, true
 		}
 	}
@@ -273,7 +278,8 @@ func (k *Keyspace) save(o *object) {
 		o.kind = KindNone
 	}
 	if o.kind == KindNone {
-		if o.header = (header{}); old.kind == KindNone {
+		o.header = (header{})
+		if old.kind == KindNone {
 			return
 		}
 		k.delete(o.row)

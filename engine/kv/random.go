@@ -91,7 +91,8 @@ func parseRandomArgs(args [][]byte, option string) randomArgs {
 func (r randomArgs) reply(sample []entry, first, second func(entry) Value) Value {
 	var values []Value
 	for _, e := range sample {
-		if values = append(values, first(e)); r.paired {
+		values = append(values, first(e))
+		if r.paired {
 			values = append(values, second(e))
 		}
 	}

@@ -42,7 +42,8 @@ func TestStaleRowsAreInvisibleAndSwept(t *testing.T) {
 	eager.fill("ZADD", "z", n, numbered)
 	for _, removal := range []string{"ZREMRANGEBYSCORE z 1000 17999", "ZREMRANGEBYRANK z -17000 -1"} {
 		before := lazy.rows.writes
-		if both(removal); lazy.rows.writes-before > 1000 {
+		both(removal)
+		if lazy.rows.writes-before > 1000 {
 			t.Errorf("%s changed %d rows", removal, lazy.rows.writes-before)
 		}
 		commands := []string{"ZSCORE z @", "ZRANK z @", "ZADD z # @", "ZADD z CH 1 @ # @ 2 @", "ZADD z XX CH 5 @", "ZINCRBY z 1 @", "ZREM z @ @", "ZADD other 1 @"}
@@ -72,7 +73,8 @@ func TestStaleRowsGoWithTheLastMember(t *testing.T) {
 		m := scarce(t)
 		m.Level = level
 		m.fill("ZADD", "z", 34_000, numbered)
-		if m.want("ZREMRANGEBYRANK z 17000 -1", "17000"); level < feature.Level7 {
+		m.want("ZREMRANGEBYRANK z 17000 -1", "17000")
+		if level < feature.Level7 {
 			m.checkRows("z")
 		}
 		m.fill("ZREM", "z", 17_000, func(i int) []string { return numbered(i)[1:] })
@@ -88,7 +90,8 @@ func TestRemovalDoesNotCopyWhatRemains(t *testing.T) {
 	for _, c := range [][2]string{{"LREM l 0 v", "1100"}, {"LTRIM l 0 1999", "OK"}} {
 		before := m.rows.writes
 		kept := m.rows.written
-		if m.want(c[0], c[1]); m.rows.written-kept > int(m.do("LLEN", "l").Int)*500 {
+		m.want(c[0], c[1])
+		if m.rows.written-kept > int(m.do("LLEN", "l").Int)*500 {
 			t.Errorf("%s wrote %d bytes in %d rows", c[0], m.rows.written-kept, m.rows.writes-before)
 		}
 		m.checkRows("l")

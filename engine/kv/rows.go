@@ -242,7 +242,8 @@ func (v view) Step(from, to []byte, skips *Skips, visit func(key, value []byte) 
 	case paused == nil:
 		visitBelow(to)
 	default:
-		if visitBelow(paused); more {
+		visitBelow(paused)
+		if more {
 			resume = paused
 		}
 	}

@@ -36,7 +36,8 @@ func TestOverlayAgainstMap(t *testing.T) {
 			return string(value) == want[string(key)]
 		})
 		keys := slices.DeleteFunc(slices.Collect(maps.Keys(want)), func(key string) bool { return key < from || key >= to })
-		if slices.Sort(keys); !slices.Equal(got, keys) {
+		slices.Sort(keys)
+		if !slices.Equal(got, keys) {
 			t.Fatalf("%s has %d rows from %q to %q, want %d", what, len(got), from, to, len(keys))
 		}
 		for range 2000 {
@@ -56,7 +57,8 @@ func TestOverlayAgainstMap(t *testing.T) {
 		write(o, n+3)
 		compare("the overlay", o, model)
 		compare("the view", o.View(base), saved)
-		if o.Rollback(); o.Bytes() != size {
+		o.Rollback()
+		if o.Bytes() != size {
 			t.Fatalf("%d bytes after the rollback, want %d", o.Bytes(), size)
 		}
 		model = saved

@@ -55,7 +55,8 @@ func (o *setOptions) allows(exists bool) bool {
 
 // timeOption returns the unit of the option ex, px, exat or pxat in milliseconds, and whether it is a Unix time.
 func timeOption(option string) (unit int64, absolute bool) {
-	if unit = 1; option[0] == 'e' {
+	unit = 1
+	if option[0] == 'e' {
 		unit = 1000
 	}
 	return unit, len(option) == len("exat")

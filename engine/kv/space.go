@@ -89,7 +89,8 @@ func (k *Keyspace) scanHeaders(db int, cursor uint64, visit func(cursor uint64, 
 func (k *Keyspace) scanHashed(prefix []byte, cursor uint64, visit func(key, row []byte) bool) (resume uint64) {
 	var skips *Skips
 	if k.Budget != nil {
-		if skips = k.Budget.Skips; !skips.Take(0) {
+		skips = k.Budget.Skips
+		if !skips.Take(0) {
 			k.Budget.exceed()
 		}
 	}
@@ -98,7 +99,8 @@ func (k *Keyspace) scanHashed(prefix []byte, cursor uint64, visit func(key, row 
 		last = cursorAt(key[len(prefix):])
 		return visit(key[len(prefix):], row)
 	})
-	if check(err); key == nil {
+	check(err)
+	if key == nil {
 		return 0
 	}
 	if len(key) >= len(prefix)+cursorBytes {

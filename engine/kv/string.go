@@ -58,7 +58,8 @@ func stringLen(o *object) int {
 
 // setString changes the contents of a string or of a cleared object. The caller saves it.
 func (k *Keyspace) setString(o *object, value []byte) {
-	if o.kind = KindString; len(value) <= inlineBytes {
+	o.kind = KindString
+	if len(value) <= inlineBytes {
 		o.id, o.extended, o.body = 0, false, value
 		return
 	}

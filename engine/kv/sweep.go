@@ -118,7 +118,8 @@ func (k *Keyspace) Sweep(limit int) (deleted int, err error) {
 func (k *Keyspace) sweepRow(db int, row indexed, limit int) (steps int, expired bool) {
 	if row.at == freeNow {
 		space := k.spaceOf(db)
-		if steps = k.freeList(space, binary.BigEndian.Uint64(row.name), limit); steps < limit {
+		steps = k.freeList(space, binary.BigEndian.Uint64(row.name), limit)
+		if steps < limit {
 			k.delete(k.expiryRow(space, freeNow, row.name))
 			k.addTo(k.rowIn(space, rowPending, 0), -1)
 		}

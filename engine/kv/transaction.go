@@ -88,7 +88,8 @@ func (t *Transaction) CounterChanges(current RowReader, visit func(key string, v
 		if err != nil {
 			return err
 		}
-		if n += base - t.counters[key]; n == 0 {
+		n += base - t.counters[key]
+		if n == 0 {
 			visit(key, nil)
 		} else {
 			visit(key, binary.AppendUvarint(nil, n))

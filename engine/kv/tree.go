@@ -62,7 +62,8 @@ type tree struct {
 }
 
 func (t *tree) decode(r *codec.Reader) {
-	if t.count = int(r.Uvarint()); t.paged {
+	t.count = int(r.Uvarint())
+	if t.paged {
 		t.root, t.nodes, t.height = r.Uvarint(), r.Uvarint(), int(r.Uvarint())
 	} else {
 		t.inline = r.Bytes()
@@ -70,7 +71,8 @@ func (t *tree) decode(r *codec.Reader) {
 }
 
 func (t *tree) appendTo(b []byte) []byte {
-	if b = binary.AppendUvarint(b, uint64(t.count)); !t.paged {
+	b = binary.AppendUvarint(b, uint64(t.count))
+	if !t.paged {
 		return codec.AppendBytes(b, t.inline)
 	}
 	return binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint(b, t.root), t.nodes), uint64(t.height))
@@ -202,7 +204,8 @@ func (t *tree) walkLeaf(node []byte, from, to int, visit visitor) bool {
 	for rank := 0; rank < to && len(node) > 0; rank++ {
 		key, value, rest := cutEntry(node)
 		if rank >= from {
-			if t.k.spend(elementWork); !visit(entry{key, value, isTagged(node)}) {
+			t.k.spend(elementWork)
+			if !visit(entry{key, value, isTagged(node)}) {
 				return false
 			}
 		}
@@ -236,7 +239,8 @@ func (t *tree) splice(from, to int, b batch) {
 	}
 	t.k.changed = true
 	node := t.edit(t.top(), t.height, from, to, b)
-	if t.count += b.count - (to - from); !t.paged {
+	t.count += b.count - (to - from)
+	if !t.paged {
 		t.inline = node
 		return
 	}
@@ -290,7 +294,8 @@ func (t *tree) edit(node []byte, height, from, to int, b batch) []byte {
 	for {
 		end := min(to, c.count)
 		to -= end
-		if c.count += b.count - (end - from); c.count == 0 {
+		c.count += b.count - (end - from)
+		if c.count == 0 {
 			t.drop(c.node, height-1)
 		} else {
 			edited := t.edit(t.load(c.node), height-1, from, end, b)
@@ -366,8 +371,10 @@ func (t *tree) drop(number uint64, height int) {
 func (t *tree) spendOnLeaves(node []byte, height, from, to int) {
 	for height > 0 && to > 0 && len(node) > 0 {
 		var c child
-		if c, node = cutChild(node); from < c.count {
-			if t.k.spend(writeWork); height > 1 {
+		c, node = cutChild(node)
+		if from < c.count {
+			t.k.spend(writeWork)
+			if height > 1 {
 				t.spendOnLeaves(t.load(c.node), height-1, from, to)
 			}
 		}

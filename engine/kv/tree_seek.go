@@ -50,7 +50,8 @@ const indexAfter, indexesMax = 2, 256
 
 // lookup is seek without the rank, for commands that search many keys. It reads the same rows, so its work is the same.
 func (t *tree) lookup(key []byte) (e entry, found bool) {
-	if t.lookups++; t.lookups <= indexAfter || len(t.indexes) >= indexesMax {
+	t.lookups++
+	if t.lookups <= indexAfter || len(t.indexes) >= indexesMax {
 		_, e, found = t.seek(key)
 		return e, found
 	}

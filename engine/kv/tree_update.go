@@ -40,7 +40,8 @@ func (t *tree) stage(e entry, remove bool) {
 // update applies the staged edits. Of those with the same key, the last counts. It writes nothing if they change nothing.
 func (t *tree) update() {
 	edits := t.staged
-	if t.staged = nil; len(edits) == 0 {
+	t.staged = nil
+	if len(edits) == 0 {
 		return
 	}
 	slices.SortFunc(edits, func(a, b keyEdit) int {
@@ -109,7 +110,8 @@ func updateLeaf(node []byte, edits []keyEdit) (out []byte, added int, changed bo
 		for len(at) > 0 {
 			var key []byte
 			key, old, after = cutEntry(at)
-			if order = bytes.Compare(key, e.key); order >= 0 {
+			order = bytes.Compare(key, e.key)
+			if order >= 0 {
 				break
 			}
 			at = after
@@ -125,7 +127,8 @@ func updateLeaf(node []byte, edits []keyEdit) (out []byte, added int, changed bo
 		added += btoi(!e.remove) - btoi(found)
 		changed = changed || found == e.remove || found && (e.tagged != isTagged(at) || !bytes.Equal(old, e.value))
 	}
-	if out = append(out, node...); cap(out) > 2*len(out)+nodeBytes {
+	out = append(out, node...)
+	if cap(out) > 2*len(out)+nodeBytes {
 		out = bytes.Clone(out) // the write buffer counts only the length
 	}
 	return out, added, changed

@@ -41,7 +41,8 @@ func (s source) restore(key []byte) [][]byte {
 
 // popped returns what a command with Pops has removed, as arguments for source.restore. They are appended to the empty slice room.
 func popped(cmd *Command, args [][]byte, reply *Value, room [][]byte) (from source, key []byte, elements [][]byte) {
-	if key, elements = args[1], appendLeaves(room, reply); len(elements) == 0 {
+	key, elements = args[1], appendLeaves(room, reply)
+	if len(elements) == 0 {
 		return 0, nil, nil
 	}
 	if cmd.Awaits != KindNone || cmd.NumKeys != 0 { // the reply names one of several keys
@@ -55,7 +56,8 @@ func popped(cmd *Command, args [][]byte, reply *Value, room [][]byte) (from sour
 		from = listTail
 	case "lmpop", "blmpop":
 		keys, _ := parseInt(args[cmd.NumKeys])
-		if from = listTail; bytes.EqualFold(args[cmd.NumKeys+int(keys)+1], []byte("left")) {
+		from = listTail
+		if bytes.EqualFold(args[cmd.NumKeys+int(keys)+1], []byte("left")) {
 			from = listHead
 		}
 	case "spop":

@@ -160,12 +160,14 @@ func ReadHead(r *codec.Reader) (v Value, items int) {
 	case TypeInt, TypeBool:
 		v.Int = r.Varint()
 	case TypeStatus, TypeError, TypeBulk, TypeDouble, TypeBigNumber, TypeVerbatim:
-		if v.Bytes = r.Bytes(); v.Type == TypeVerbatim && len(v.Bytes) < VerbatimHeadBytes {
+		v.Bytes = r.Bytes()
+		if v.Type == TypeVerbatim && len(v.Bytes) < VerbatimHeadBytes {
 			r.Fail()
 			return Null, 0
 		}
 	case TypeArray, TypeMap, TypeSet, TypePairs:
-		if items = r.Count(1); (v.Type == TypeMap || v.Type == TypePairs) && items%2 != 0 {
+		items = r.Count(1)
+		if (v.Type == TypeMap || v.Type == TypePairs) && items%2 != 0 {
 			r.Fail()
 		}
 	default:

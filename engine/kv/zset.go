@@ -107,7 +107,8 @@ func (z *zset) score(member []byte) (float64, bool) {
 	z.k.spend(len(z.inline) / 8)
 	for rest := z.inline; len(rest) > 0; {
 		var key []byte
-		if key, _, rest = cutEntry(rest); bytes.Equal(key[scoreBytes:], member) {
+		key, _, rest = cutEntry(rest)
+		if bytes.Equal(key[scoreBytes:], member) {
 			return parseScored(key).score, true
 		}
 	}
@@ -193,7 +194,8 @@ func (z *zset) removeRange(event string, from, to int, members []scored) {
 		z.splice(from, to, batch{})
 	default:
 		if z.paged {
-			if z.k.spend(removed * (writeWork - holdWork)); members == nil && z.k.removal() != nil {
+			z.k.spend(removed * (writeWork - holdWork))
+			if members == nil && z.k.removal() != nil {
 				z.k.spend(removed * holdWork)
 				z.each(from, to, false, func(m scored) { z.unindex(m.member) }) // a slice would keep all their leaves in memory
 			} else if members == nil {
@@ -248,7 +250,8 @@ func (k *Keyspace) double(score float64) Value {
 
 // appendScored appends a member, and its score if withScore, to a reply.
 func (k *Keyspace) appendScored(values []Value, m scored, withScore bool) []Value {
-	if values = append(values, k.bulk(m.member)); withScore {
+	values = append(values, k.bulk(m.member))
+	if withScore {
 		values = append(values, k.double(m.score))
 	}
 	return values

@@ -64,7 +64,8 @@ func (k *Keyspace) zadd(key []byte, o zaddOptions, pairs [][]byte) Value {
 			continue
 		}
 		if found && o.incr {
-			if m.score += old; math.IsNaN(m.score) {
+			m.score += old
+			if math.IsNaN(m.score) {
 				fail("ERR resulting score is not a number (NaN)")
 			}
 		}
@@ -218,7 +219,8 @@ func cmdZSetOperation(op operation, form resultForm) func(*Keyspace, [][]byte) V
 				}
 			case option == "aggregate" && weighted && len(rest) > 1:
 				rest = rest[1:]
-				if combine = aggregates[lower(rest[0])]; combine == nil {
+				combine = aggregates[lower(rest[0])]
+				if combine == nil {
 					fail(errSyntax)
 				}
 			case option == "withscores" && form == returned:

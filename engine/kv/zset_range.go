@@ -84,10 +84,12 @@ func (z *zset) mixedLexRange(low, high []byte, r zrange) (from, to int) {
 	if !reached(z.count-1) || passed(0) {
 		return 0, 0
 	}
-	if from = search(0, reached); passed(from) {
+	from = search(0, reached)
+	if passed(from) {
 		return 0, 0
 	}
-	if to = search(from+atMost(max(r.offset, 0), z.count-from), passed); r.reverse {
+	to = search(from+atMost(max(r.offset, 0), z.count-from), passed)
+	if r.reverse {
 		return z.count - to, z.count - from
 	}
 	return from, to
@@ -226,7 +228,8 @@ func cmdZRange(fixed zrange) func(*Keyspace, [][]byte) Value {
 		ranks := r.by.parse(low, high)
 		z := k.openZSet(rest[0])
 		from, to := ranks(z, r)
-		if from, to = r.narrow(from, to, z.count); r.store {
+		from, to = r.narrow(from, to, z.count)
+		if r.store {
 			return k.storeZSet("zrangestore", args[1], z.slice(from, to))
 		}
 		values := k.Arena.newValues(k.capacity(max(to-from, 0) * (1 + btoi(r.withScores))))

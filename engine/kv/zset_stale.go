@@ -66,7 +66,8 @@ func (z *zset) sweepStale(limit int) (steps int) {
 	prefix := append(k.prefix(z.o, 1), subMember)
 	var suspects []scored
 	check(k.Rows.Scan(append(prefix, s.from...), PrefixEnd(prefix), func(key, value []byte) bool {
-		if done = steps < limit; !done {
+		done = steps < limit
+		if !done {
 			s.from = bytes.Clone(key[len(prefix):])
 		} else if order := binary.BigEndian.Uint64(value); order >= s.low && order <= s.high {
 			suspects = append(suspects, parseMemberRow(key[len(prefix):], value))
@@ -83,7 +84,8 @@ func (z *zset) sweepStale(limit int) (steps int) {
 		z.saveStale(s)
 		return limit
 	}
-	if k.delete(z.staleKey()); k.OnExpired != nil {
+	k.delete(z.staleKey())
+	if k.OnExpired != nil {
 		k.OnExpired() // the change is no client's
 	}
 	version := k.Version

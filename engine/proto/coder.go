@@ -170,7 +170,8 @@ func (f coder) int(limit uint64, fields ...*int) coder {
 // millis encodes or decodes a duration in milliseconds. A negative duration is encoded as 0.
 func (f coder) millis(v *time.Duration) coder {
 	ms := max(v.Milliseconds(), 0)
-	if f = unsigned(f, advanceLimit, &ms); f.decoding {
+	f = unsigned(f, advanceLimit, &ms)
+	if f.decoding {
 		*v = time.Duration(ms) * time.Millisecond
 	}
 	return f
@@ -202,7 +203,8 @@ func (f coder) view(v *[]byte) coder {
 
 // viewOrNil is view, but decodes an empty value as nil.
 func (f coder) viewOrNil(v *[]byte) coder {
-	if f = f.view(v); f.decoding && len(*v) == 0 {
+	f = f.view(v)
+	if f.decoding && len(*v) == 0 {
 		*v = nil
 	}
 	return f
@@ -210,7 +212,8 @@ func (f coder) viewOrNil(v *[]byte) coder {
 
 // bytes encodes or decodes bytes with their length. The decoded slice is a copy, and is never nil.
 func (f coder) bytes(v *[]byte) coder {
-	if f = f.view(v); f.decoding {
+	f = f.view(v)
+	if f.decoding {
 		*v = codec.Append([]byte{}, *v)
 	}
 	return f
@@ -273,7 +276,8 @@ const listPreallocMax = 4096
 func list[T any](f coder, v *[]T, itemBytesMin int, layout func(*T, coder) coder) coder {
 	n := len(*v)
 	f = f.int(math.MaxInt, &n)
-	if f = f.require(n <= len(f.b)/itemBytesMin); f.decoding && !f.failed && n > 0 {
+	f = f.require(n <= len(f.b)/itemBytesMin)
+	if f.decoding && !f.failed && n > 0 {
 		*v = make([]T, 0, min(n, listPreallocMax))
 	}
 	for i := 0; i < n && !f.failed; i++ {
@@ -288,7 +292,8 @@ func list[T any](f coder, v *[]T, itemBytesMin int, layout func(*T, coder) coder
 // optional encodes or decodes a byte that says whether a pointer is set, and then the value that it points to.
 func optional[T any](f coder, v **T, layout func(*T, coder) coder) coder {
 	present := *v != nil
-	if f = f.flags(&present); present {
+	f = f.flags(&present)
+	if present {
 		f = layout(allocate(v), f)
 	}
 	return f

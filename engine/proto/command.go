@@ -79,7 +79,8 @@ func (r *Reader) by() (by []byte) {
 	if len(r.Rest) == 0 {
 		return nil
 	}
-	if by = r.Bytes(); len(by) == 0 || len(by) > limits.NameBytesMax {
+	by = r.Bytes()
+	if len(by) == 0 || len(by) > limits.NameBytesMax {
 		r.Fail()
 	}
 	return by

@@ -129,7 +129,8 @@ func NextItem(r *Reader, it *EntryItem) (ok bool, err error) {
 		case tagSender:
 			it.Tag, it.Tagged = r.Tag(), true
 		case tagCommand:
-			if it.Number, it.Command = r.Uvarint(), r.Bytes(); !r.Failed {
+			it.Number, it.Command = r.Uvarint(), r.Bytes()
+			if !r.Failed {
 				return true, nil
 			}
 		default:

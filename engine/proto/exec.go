@@ -151,7 +151,8 @@ type ExecResult struct {
 
 func (x *ExecResult) layout(f coder) coder {
 	hasAnswer := x.Answer != nil
-	if f = nestedResult(&x.Result, f.flags(&x.unrecorded, &hasAnswer)); hasAnswer {
+	f = nestedResult(&x.Result, f.flags(&x.unrecorded, &hasAnswer))
+	if hasAnswer {
 		f = f.nested(allocate(&x.Answer).layout)
 	}
 	return f

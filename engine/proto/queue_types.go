@@ -78,7 +78,8 @@ func (c *TopicSet) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind
 
 func (c *TopicSet) layout(f coder) coder {
 	hasSettings := c.Settings != nil
-	if f = f.text(&c.Topic).flags(&c.Create, &hasSettings); hasSettings {
+	f = f.text(&c.Topic).flags(&c.Create, &hasSettings)
+	if hasSettings {
 		f = topicSettings(allocate(&c.Settings), f).selection(&c.Only, &c.Also, OnlyOrdered-1)
 	}
 	return f
@@ -219,7 +220,8 @@ func (c *GroupSet) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind
 
 func (c *GroupSet) layout(f coder) coder {
 	hasSettings := c.Settings != nil
-	if f = c.Start.layout(f.text(&c.Topic, &c.Group).flags(&c.Create, &c.Seek, &hasSettings)); hasSettings {
+	f = c.Start.layout(f.text(&c.Topic, &c.Group).flags(&c.Create, &c.Seek, &hasSettings))
+	if hasSettings {
 		f = groupSettings(allocate(&c.Settings), f).selection(&c.Only, &c.Also, ^SettingMask(0))
 	}
 	return f

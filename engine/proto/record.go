@@ -165,7 +165,8 @@ func (rec *Record) message() NewMessage {
 // the stream may not have existed when they were uploaded.
 func (rec *Record) Large(topic uint64) Large {
 	l, _ := ParseLarge(rec.Body)
-	if l.Fields = rec.Flags&RecordFields != 0; !l.Fields {
+	l.Fields = rec.Flags&RecordFields != 0
+	if !l.Fields {
 		l.Topic = topic
 	}
 	return l

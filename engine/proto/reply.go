@@ -42,7 +42,8 @@ func (a *ReplyBudget) Charge(size uint64, first bool) bool {
 
 // ChargeEntry charges a stream entry with a record of that size to the reply budget, and reports whether it fits.
 func (a *ReplyBudget) ChargeEntry(size uint64, first bool) bool {
-	if size += entryOverhead; a.pages.full() || !a.Charge(size, first) {
+	size += entryOverhead
+	if a.pages.full() || !a.Charge(size, first) {
 		return false
 	}
 	a.Left -= a.pages.add(int64(size))

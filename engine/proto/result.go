@@ -83,7 +83,8 @@ func (r *Result) layout(f coder, nested bool) coder {
 	if !f.decoding {
 		flags = r.fieldFlags()
 	}
-	if f = unsigned(f.version(resultVersion), math.MaxUint16, &r.Code).int(resultFlagsEnd-1, &flags); f.decoding {
+	f = unsigned(f.version(resultVersion), math.MaxUint16, &r.Code).int(resultFlagsEnd-1, &flags)
+	if f.decoding {
 		r.Repeat, r.Parked, r.wrapped = flags&resultRepeat != 0, flags&resultParked != 0, flags&resultWrapped != 0
 	}
 	if flags&resultIntake != 0 {
@@ -101,7 +102,8 @@ func (r *Result) layout(f coder, nested bool) coder {
 	if flags&resultRetryAfter != 0 {
 		ms := r.RetryAfter.Milliseconds()
 		f = f.varint(&ms)
-		if f = f.require(ms >= -advanceLimit && ms <= advanceLimit); f.decoding {
+		f = f.require(ms >= -advanceLimit && ms <= advanceLimit)
+		if f.decoding {
 			r.RetryAfter = time.Duration(ms) * time.Millisecond
 		}
 	}
@@ -155,7 +157,8 @@ func (f coder) codes(v *[]errs.Code) coder {
 func (p *Published) kindsLayout(f coder) coder {
 	duplicates := 0
 	f = list(f, &p.Kinds, 1, func(k *MessageKind, f coder) coder {
-		if f = f.byte((*uint8)(k)); *k == KindDuplicate {
+		f = f.byte((*uint8)(k))
+		if *k == KindDuplicate {
 			duplicates++
 		}
 		return f
@@ -180,7 +183,8 @@ func (f coder) deliveries(v *[]Delivery) coder {
 func (f coder) delivery(d *Delivery) coder {
 	ds := []Delivery{*d}
 	f = f.deliveries(&ds)
-	if f = f.require(len(ds) == 1); f.decoding && !f.failed {
+	f = f.require(len(ds) == 1)
+	if f.decoding && !f.failed {
 		*d = ds[0]
 	}
 	return f
@@ -238,7 +242,8 @@ func (r *Reader) deliveries() []Delivery {
 			PublishedAt: r.Varint(), ExpiresAt: r.Varint(), LeaseUntil: r.Varint()}
 		f := r.Flags(4)
 		if f&2 != 0 {
-			if d.Handoffs = uint16(r.UpTo(math.MaxUint16)); d.Handoffs == 0 {
+			d.Handoffs = uint16(r.UpTo(math.MaxUint16))
+			if d.Handoffs == 0 {
 				r.Fail()
 			}
 		}

@@ -100,7 +100,8 @@ func decodeSeal(r *Reader) Command {
 func inspectSeal(r Reader) (info CommandInfo, err error) {
 	var v SealView
 	v.Parse(&r)
-	if err = r.Err(); !v.Op.Wraps() {
+	err = r.Err()
+	if !v.Op.Wraps() {
 		info.Manages = true
 	} else if err == nil && len(v.Inner) > 0 {
 		info, err = Inspect(v.Inner)

@@ -127,7 +127,8 @@ func decodeStreamAdd(r *Reader) Command {
 	add := &StreamAdd{Key: string(v.Key), By: v.By, ID: v.ID, NoCreate: v.NoCreate, Trim: v.Trim, Token: m.Key, Delay: m.Delay, Retention: m.Retention, Fields: m.Fields,
 		Large: m.Large, ContentType: m.ContentType}
 	for len(r.Rest) > 0 {
-		if v.Record(r, 1, &rec); !r.Failed {
+		v.Record(r, 1, &rec)
+		if !r.Failed {
 			add.More = append(add.More, decodeFields(rec.Body))
 		}
 	}

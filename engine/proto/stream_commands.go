@@ -315,7 +315,8 @@ func (c *StreamReadGroup) otherKeys() []string {
 
 func inspectStreamReadGroup(r Reader) (info CommandInfo, err error) {
 	var g StreamReadGroup
-	if r = g.layout(decoder(r)).reader(); r.Done() && g.canWait() {
+	r = g.layout(decoder(r)).reader()
+	if r.Done() && g.canWait() {
 		info.Topic, info.Group, info.Consumer = []byte(g.Streams[0].Key), []byte(g.Group), []byte(g.Consumer)
 		info.Max, info.Park, info.Others = int(min(g.Count, 1<<20)), g.Park, g.otherKeys()
 	}

@@ -28,7 +28,8 @@ type StreamQuery struct {
 
 func (q *StreamQuery) layout(f coder) coder {
 	page := len(q.Entries) > 0
-	if f = f.flags(&q.Reverse, &q.Full, &page); page {
+	f = f.flags(&q.Reverse, &q.Full, &page)
+	if page {
 		f = f.entries(&q.Entries)
 	}
 	f = f.require(page == (len(q.Entries) > 0)).text(&q.Consumer).id(&q.Start).id(&q.End).uvarint(&q.Count, &q.Total, &q.Size).varint(&q.MinIdle)
@@ -53,13 +54,15 @@ type StreamAnswer struct {
 
 func (a *StreamAnswer) layout(f coder) coder {
 	info, pending, value := a.Info != nil, a.Pending != nil, a.Value != nil
-	if f = f.flags(&info, &pending, &value).reads(&a.Reads).uvarint(&a.Count); info {
+	f = f.flags(&info, &pending, &value).reads(&a.Reads).uvarint(&a.Count)
+	if info {
 		f = allocate(&a.Info).layout(f)
 	}
 	if pending {
 		f = allocate(&a.Pending).layout(f)
 	}
-	if f = list(f, &a.Keys, 5, (*KeyInfo).layout).uvarint(&a.Next); value {
+	f = list(f, &a.Keys, 5, (*KeyInfo).layout).uvarint(&a.Next)
+	if value {
 		f = f.bytes(&a.Value)
 	}
 	return f.parkedEntries(&a.Parked)
@@ -155,7 +158,8 @@ func (s *StreamInfo) layout(f coder) coder {
 		ends = []StreamEntry{*s.First, *s.Final}
 	}
 	f = f.entries(&ends)
-	if f = f.require(len(ends) == 0 || len(ends) == 2); f.decoding && len(ends) == 2 {
+	f = f.require(len(ends) == 0 || len(ends) == 2)
+	if f.decoding && len(ends) == 2 {
 		s.First, s.Final = &ends[0], &ends[1]
 	}
 	return list(f.entries(&s.Entries), &s.Groups, 9, (*StreamGroupInfo).layout)

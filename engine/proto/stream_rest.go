@@ -59,7 +59,8 @@ func (p *pagination) add(size int64) (memory int64) {
 	if size > p.left && p.entries > 0 {
 		p.left, p.starts = AnswerBytes, append(p.starts, p.entries)
 	}
-	if p.left, p.entries = p.left-size, p.entries+1; len(p.starts) == 0 {
+	p.left, p.entries = p.left-size, p.entries+1
+	if len(p.starts) == 0 {
 		return 0
 	}
 	return restEntryMemory

@@ -30,7 +30,8 @@ func (s *StreamResult) layout(f coder, nested bool) coder {
 	reads, entries, deleted, next := len(s.Reads) > 0, len(s.Entries) > 0, len(s.Deleted) > 0, s.Next != StreamID{}
 	statuses, value, exec, rest := len(s.Statuses) > 0, s.Value != nil, len(s.Exec) > 0, s.Rest != nil
 	f = f.flags(&reads, &entries, &deleted, &next, &statuses, &value, &exec, &rest)
-	if f = f.require(!nested || !exec); reads {
+	f = f.require(!nested || !exec)
+	if reads {
 		f = f.reads(&s.Reads)
 	}
 	if entries {
@@ -59,7 +60,8 @@ func (s *StreamResult) layout(f coder, nested bool) coder {
 
 func statusLayout(status *int8, f coder) coder {
 	b := uint8(*status)
-	if f = f.byte(&b); f.decoding {
+	f = f.byte(&b)
+	if f.decoding {
 		*status = int8(b)
 	}
 	return f

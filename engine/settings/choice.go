@@ -52,7 +52,8 @@ func (c *Choice) UnmarshalJSON(data []byte) error {
 	if err := json.Unmarshal(data, &on); err != nil {
 		return err
 	}
-	if *c = Unset; on != nil {
+	*c = Unset
+	if on != nil {
 		*c = Choose(*on)
 	}
 	return nil

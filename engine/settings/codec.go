@@ -27,7 +27,8 @@ func ReadTopic(r *codec.Reader) Topic {
 
 // AppendGroup appends the encoding of s.
 func AppendGroup(b []byte, s *Group) []byte {
-	if b = appendFlags(b, s.Paused, s.Park == On, s.Ordered, s.Fair, s.KeyConcurrency > 0, s.Extra != Extra{}); s.KeyConcurrency > 0 {
+	b = appendFlags(b, s.Paused, s.Park == On, s.Ordered, s.Fair, s.KeyConcurrency > 0, s.Extra != Extra{})
+	if s.KeyConcurrency > 0 {
 		b = binary.AppendUvarint(b, uint64(s.KeyConcurrency-1))
 	}
 	b = binary.AppendUvarint(b, uint64(s.MaxDeliveries))

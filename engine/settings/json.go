@@ -152,7 +152,8 @@ func ExpandSchema(schema map[string]any) {
 		case "array":
 			p["items"] = map[string]any{"type": "string"}
 		case "integer":
-			if p["format"], p["minimum"] = "int64", 0; kind == "subscription" && !s.ExplicitZero {
+			p["format"], p["minimum"] = "int64", 0
+			if kind == "subscription" && !s.ExplicitZero {
 				p["minimum"] = max(s.Min, 1)
 			}
 			if !response && s.Max <= 1<<53 {

@@ -46,7 +46,8 @@ const rosterEntry = "roster"
 func WithRoster(override Group, r *Roster) Group {
 	var v Value
 	if r != nil {
-		if v.N = 1; r.Partial {
+		v.N = 1
+		if r.Partial {
 			v.N = 2 + uint64(r.Sharing)
 		}
 		for _, name := range slices.Sorted(maps.Keys(r.Standings)) {

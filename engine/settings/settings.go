@@ -174,7 +174,8 @@ func (t Table) Copy(dst, src any) {
 func (t Table) Selection() (only Mask, also string) {
 	var names []string
 	for _, s := range t {
-		if only |= s.mask; s.mask == 0 {
+		only |= s.mask
+		if s.mask == 0 {
 			names = append(names, s.Name)
 		}
 	}

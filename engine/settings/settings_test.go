@@ -91,7 +91,8 @@ func TestExtra(t *testing.T) {
 			t.Errorf("%s: accepted: %v", name, got)
 		}
 	}
-	if extraRows.Copy(&g, new(Group)); g.Extra != (Extra{}) {
+	extraRows.Copy(&g, new(Group))
+	if g.Extra != (Extra{}) {
 		t.Errorf("zero values leave %q", g.Extra)
 	}
 }

@@ -107,7 +107,8 @@ func (s *Setting) Get(holder any) Value {
 func (s *Setting) Set(holder any, v Value) {
 	f := s.locate(holder)
 	if f.Kind() == reflect.Pointer {
-		if f.SetZero(); v.IsZero() && !s.ExplicitZero {
+		f.SetZero()
+		if v.IsZero() && !s.ExplicitZero {
 			return
 		}
 		f.Set(reflect.New(f.Type().Elem()))

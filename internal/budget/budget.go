@@ -89,7 +89,8 @@ type Account struct {
 func (p *Pool) NewAccount(name string) *Account { return &Account{pool: p, name: name} }
 
 func (p *Pool) add(a *Account, n int64) {
-	if a.held, p.used = a.held+n, p.used+n; a.held == 0 {
+	a.held, p.used = a.held+n, p.used+n
+	if a.held == 0 {
 		delete(p.holders, a)
 	} else {
 		p.holders[a] = struct{}{}

@@ -36,7 +36,8 @@ func TestMalformed(t *testing.T) {
 		"trailing byte":   {"ab", func(r *Reader) { r.Byte() }},
 	} {
 		r := Reader{Rest: []byte(c.input)}
-		if c.read(&r); !errors.Is(r.Err(), ErrMalformed) {
+		c.read(&r)
+		if !errors.Is(r.Err(), ErrMalformed) {
 			t.Errorf("%s: got %v", name, r.Err())
 		}
 	}

@@ -74,7 +74,8 @@ func TestRenewalOutlastsAnOutage(t *testing.T) {
 		}
 		login := time.Now()
 		l.Use(login)
-		if time.Sleep(time.Hour); !l.Covers(login) {
+		time.Sleep(time.Hour)
+		if !l.Covers(login) {
 			t.Error("a login during the outage is still unconfirmed")
 		}
 	})
@@ -83,7 +84,8 @@ func TestRenewalOutlastsAnOutage(t *testing.T) {
 func TestCheckRunsUntilItHasPassed(t *testing.T) {
 	calls := 0
 	ctx := Defer(t.Context(), func(context.Context) error {
-		if calls++; calls != 2 {
+		calls++
+		if calls != 2 {
 			return errs.Of(errs.Unauthorized)
 		}
 		return nil

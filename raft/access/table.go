@@ -115,7 +115,8 @@ func (t *Table) Reload(ctx context.Context) error {
 
 func (t *Table) set(next Rules, force bool) {
 	old := t.rules.Credentials
-	if t.rules = next; force || old == nil || !next.Credentials.Equal(old) {
+	t.rules = next
+	if force || old == nil || !next.Credentials.Equal(old) {
 		t.Install(next.Credentials, !t.loadedAt.IsZero())
 		syncutil.Signal(t.changed)
 	}

@@ -27,7 +27,8 @@ func Linearizable(ctx context.Context, n Node) Query {
 func Read(query Query, table, key string) (all []proto.StoredDocument, err error) {
 	for q := (proto.Query{Kind: proto.QueryDocuments, Table: table, Key: key, Max: 1000}); ; q.After = all[len(all)-1].Key {
 		a, err := query(q)
-		if all = append(all, a.Documents...); err != nil || !a.More || len(a.Documents) == 0 {
+		all = append(all, a.Documents...)
+		if err != nil || !a.More || len(a.Documents) == 0 {
 			return all, err
 		}
 	}

@@ -20,7 +20,8 @@ func TestWhatEndsARebuild(t *testing.T) {
 	} {
 		j := Open(nil, func([]byte) error { return nil })
 		j.BeginRebuild("damage")
-		if k.event(j); (j.Record().Rebuild == Rebuild{}) != k.ends {
+		k.event(j)
+		if (j.Record().Rebuild == Rebuild{}) != k.ends {
 			t.Errorf("after %s: %+v", name, j.Record().Rebuild)
 		}
 	}

@@ -43,7 +43,8 @@ func (a *attempts) next(ctx context.Context, q request) (node *failover.Node, re
 	c := a.client
 	if q.slots != nil {
 		var since time.Time
-		if since, e = q.slots.take(ctx); e != nil {
+		since, e = q.slots.take(ctx)
+		if e != nil {
 			a.deadline.since.CompareAndSwap(nil, &since)
 			return c.nodes.Current(), nil, e
 		}
@@ -62,7 +63,8 @@ func (a *attempts) next(ctx context.Context, q request) (node *failover.Node, re
 			q.left = sync.OnceFunc(func() { close(left) })
 		}
 		node = c.nodes.Current()
-		if res, e = a.await(a.start(ctx, node, a.limit(q)), left); res != nil || e != nil {
+		res, e = a.await(a.start(ctx, node, a.limit(q)), left)
+		if res != nil || e != nil {
 			return node, res, e
 		}
 		a.copied = true

@@ -94,7 +94,8 @@ func (b *Batcher) sendAlone(ctx context.Context, topic string, m Message, unknow
 func (b *Batcher) join(topic string, m Message) (t *topicSends, batch *sharedBatch, index int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if t = b.topics[topic]; t == nil {
+	t = b.topics[topic]
+	if t == nil {
 		t = &topicSends{name: topic, inFlight: 1}
 		b.topics[topic] = t
 		return t, nil, 0
@@ -102,7 +103,8 @@ func (b *Batcher) join(topic string, m Message) (t *topicSends, batch *sharedBat
 	if t.next != nil && t.next.bytes+m.frameBytes() > limits.BatchBytesMax {
 		b.flushLocked(t)
 	}
-	if batch = t.next; batch == nil {
+	batch = t.next
+	if batch == nil {
 		batch = &sharedBatch{done: make(chan struct{})}
 		t.next = batch
 		batch.timer = time.AfterFunc(batchWaitMax, func() {
@@ -125,7 +127,8 @@ func (b *Batcher) join(topic string, m Message) (t *topicSends, batch *sharedBat
 func (b *Batcher) leave(batch *sharedBatch, index int) errs.Outcome {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if batch.callers--; batch.cancel == nil {
+	batch.callers--
+	if batch.cancel == nil {
 		batch.messages[index] = nil
 		return errs.None
 	}
@@ -140,17 +143,20 @@ func (b *Batcher) finish(t *topicSends) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.flushLocked(t)
-	if t.inFlight--; t.inFlight == 0 {
+	t.inFlight--
+	if t.inFlight == 0 {
 		delete(b.topics, t.name)
 	}
 }
 
 func (b *Batcher) flushLocked(t *topicSends) {
 	batch := t.next
-	if t.next = nil; batch == nil {
+	t.next = nil
+	if batch == nil {
 		return
 	}
-	if batch.timer.Stop(); batch.callers == 0 {
+	batch.timer.Stop()
+	if batch.callers == 0 {
 		return
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -180,8 +186,10 @@ func (b *Batcher) request(ctx context.Context, topic string, all []*Message) []S
 	}
 	results := make([]SentMessage, len(all))
 	for i, m := range all {
-		if results[i].Err = failure; m != nil && !failed {
-			if results[i], sent = sent[0], sent[1:]; results[i].Err != nil {
+		results[i].Err = failure
+		if m != nil && !failed {
+			results[i], sent = sent[0], sent[1:]
+			if results[i].Err != nil {
 				results[i].Err = final(results[i].Err, stored.Repeated)
 			}
 		}
@@ -217,7 +225,8 @@ func (m *Message) frameBytes() int {
 func BatchLength(messages []Message) int {
 	size := 0
 	for i := range messages {
-		if size += messages[i].frameBytes(); i == limits.BatchMessagesMax || i > 0 && size > limits.BatchBytesMax {
+		size += messages[i].frameBytes()
+		if i == limits.BatchMessagesMax || i > 0 && size > limits.BatchBytesMax {
 			return i
 		}
 	}

@@ -90,7 +90,8 @@ func (c *Client) Routes(ctx context.Context) (all []wire.TopicRoute, err error) 
 		if err != nil {
 			return nil, err
 		}
-		if all, after = append(all, p.Routes...), p.Next; after == "" {
+		all, after = append(all, p.Routes...), p.Next
+		if after == "" {
 			return all, nil
 		}
 	}

@@ -124,7 +124,8 @@ func New(o Options) (*Client, error) {
 		return nil, errors.New("at least one server address is required")
 	}
 	c.setServers(c.bases)
-	if c.waiting = o.Waiting; c.waiting == nil {
+	c.waiting = o.Waiting
+	if c.waiting == nil {
 		c.waiting = func(error) {}
 	}
 	dialer := &net.Dialer{Timeout: 3 * time.Second}

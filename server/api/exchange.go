@@ -111,7 +111,8 @@ func (c *Client) exchange(ctx context.Context, node *failover.Node, q request) (
 		if errors.Is(err, failover.ErrNoProgress) {
 			c.http.CloseIdleConnections()
 		}
-		if e.Hint = handshakeHint(err); e.Hint != "" {
+		e.Hint = handshakeHint(err)
+		if e.Hint != "" {
 			e.Outcome, e.handshake = errs.None, true
 		}
 		return nil, e

@@ -11,7 +11,8 @@ import (
 
 // WithKey returns a copy of a message's headers that gives it a key.
 func WithKey(h http.Header, key string) http.Header {
-	if h = h.Clone(); h == nil {
+	h = h.Clone()
+	if h == nil {
 		h = make(http.Header, 1)
 	}
 	h.Set(wire.HeaderKey, key)

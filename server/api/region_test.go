@@ -55,7 +55,8 @@ func TestFailover(t *testing.T) {
 	send(errs.NoLeader, "t", "k", errs.OK, 1)
 	before := homeRequests.Load()
 	c.failedOverAt.Store(new(time.Now().Add(time.Hour))) // however slow the machine is
-	if send(errs.NoLeader, "t", "k", errs.OK, 2); homeRequests.Load() != before {
+	send(errs.NoLeader, "t", "k", errs.OK, 2)
+	if homeRequests.Load() != before {
 		t.Error("the next publish waited for the home again")
 	}
 }

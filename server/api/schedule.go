@@ -39,7 +39,8 @@ func (c *Client) Schedules(ctx context.Context) (all []wire.Schedule, err error)
 		if err != nil {
 			return nil, err
 		}
-		if all, after = append(all, p.Schedules...), p.Next; after == "" {
+		all, after = append(all, p.Schedules...), p.Next
+		if after == "" {
 			return all, nil
 		}
 	}

@@ -137,7 +137,8 @@ func TestAgainstServer(t *testing.T) {
 		page, err := c.Browse(ctx, "orders", from, 7)
 		check(err)
 		seen += len(page.Messages)
-		if from = page.Next; from == 0 {
+		from = page.Next
+		if from == 0 {
 			break
 		}
 	}

@@ -23,7 +23,8 @@ func TestWaitForASlotEndsOnlyBehindSilentServers(t *testing.T) {
 					}
 				})
 			}
-			if all.Wait(); requests.Load() != want {
+			all.Wait()
+			if requests.Load() != want {
 				t.Errorf("%d requests, want %d", requests.Load(), want)
 			}
 		})

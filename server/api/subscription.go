@@ -49,7 +49,8 @@ func (c *Client) ListSubscriptions(ctx context.Context, effective bool) (all []w
 			}
 			all = append(all, s)
 		}
-		if after = p.Next; after == "" {
+		after = p.Next
+		if after == "" {
 			return all, nil
 		}
 	}

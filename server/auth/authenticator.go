@@ -219,7 +219,8 @@ func (a *Authenticator) setStored(tokens []Token, loaded bool) error {
 
 func (a *Authenticator) build() error {
 	t, err := a.newTable(a.stored)
-	if t.loaded = a.loaded; !a.loaded && a.lastKnown != nil {
+	t.loaded = a.loaded
+	if !a.loaded && a.lastKnown != nil {
 		t.lastKnown, err = a.newTable(a.lastKnown)
 	}
 	a.table.Store(t)

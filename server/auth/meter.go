@@ -68,7 +68,8 @@ type meter struct {
 func newMeter(l Limits) *meter {
 	m := &meter{perDay: l.BytesPerDay}
 	m.requests.rate, m.bytes.rate, m.bytes.burst = l.RequestsPerSecond, float64(l.BytesPerSecond), float64(l.BytesPerSecond)
-	if m.requests.burst = float64(l.Burst); l.Burst == 0 {
+	m.requests.burst = float64(l.Burst)
+	if l.Burst == 0 {
 		m.requests.burst = max(1, l.RequestsPerSecond)
 	}
 	return m

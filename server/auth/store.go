@@ -67,7 +67,8 @@ func (a *Authenticator) Follow(ctx context.Context, b Backend, store access.Stor
 		Replica: func() (access.Replica, error) { return documents.LocalCredentials(b, Table) },
 		Install: func(c access.Credentials, loaded bool) {
 			tokens, problem := parseStored(c)
-			if problem = cmp.Or(problem, a.setStored(tokens, loaded)); problem != nil {
+			problem = cmp.Or(problem, a.setStored(tokens, loaded))
+			if problem != nil {
 				log.Warn("a stored token cannot be used", "error", problem)
 			}
 		},

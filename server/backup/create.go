@@ -140,7 +140,8 @@ func (c *creation) receive(ctx context.Context, stream io.Reader, store func(chu
 		return nil, err
 	}
 	m, to := h.Manifest, c.EncryptTo
-	if m.Cell = c.Cell; c.CheckCluster != nil {
+	m.Cell = c.Cell
+	if c.CheckCluster != nil {
 		if err := c.CheckCluster(m.Cluster); err != nil {
 			return nil, err
 		}

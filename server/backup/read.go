@@ -46,7 +46,8 @@ func List(ctx context.Context, s Store) (all []*Manifest, err error) {
 	names, err := ids(ctx, s)
 	for _, id := range names {
 		m, readErr := readStored(ctx, s, id)
-		if err = errors.Join(err, readErr); readErr == nil {
+		err = errors.Join(err, readErr)
+		if readErr == nil {
 			all = append(all, m)
 		}
 	}

@@ -21,7 +21,8 @@ func Select(ctx context.Context, s Store, id string, cell int) (*Manifest, error
 		}
 		var cells []int
 		for _, member := range t.Members {
-			if cells = append(cells, member.Cell); member.Cell == cell {
+			cells = append(cells, member.Cell)
+			if member.Cell == cell {
 				return t.read(ctx, s, member)
 			}
 		}

@@ -92,8 +92,11 @@ func CreateSet(ctx context.Context, s Store, in Installation, to *Recipients) (*
 		m, err := in.Create(ctx, cell)
 		if err == nil {
 			t.Members[i] = Member{cell, m.Cluster, m.ID()}
-		} else if failures = errors.Join(failures, fmt.Errorf("cell %d: %w", cell, err)); ctx.Err() != nil {
-			break
+		} else {
+			failures = errors.Join(failures, fmt.Errorf("cell %d: %w", cell, err))
+			if ctx.Err() != nil {
+				break
+			}
 		}
 	}
 	if failures != nil {
@@ -158,7 +161,8 @@ func ListSets(ctx context.Context, s Store) (all []*Set, err error) {
 	names, err := idsIn(ctx, s, setDir)
 	for _, id := range names {
 		t, readErr := readSet(ctx, s, id)
-		if err = errors.Join(err, readErr); readErr == nil {
+		err = errors.Join(err, readErr)
+		if readErr == nil {
 			all = append(all, t)
 		}
 	}
@@ -169,7 +173,8 @@ func ListSets(ctx context.Context, s Store) (all []*Set, err error) {
 func (t *Set) Backups(ctx context.Context, s Store) (all []*Manifest, err error) {
 	for _, member := range t.Members {
 		m, readErr := t.read(ctx, s, member)
-		if err = errors.Join(err, readErr); readErr == nil {
+		err = errors.Join(err, readErr)
+		if readErr == nil {
 			all = append(all, m)
 		}
 	}
@@ -202,7 +207,8 @@ func planSets(ctx context.Context, s Store, o PruneOptions) (p pruneSets, err er
 	}
 	p.named, p.kept = make(map[string]bool), make(map[string]bool)
 	for _, id := range o.Delete {
-		if p.named[id] = true; IsSetID(id) && !slices.Contains(all, id) {
+		p.named[id] = true
+		if IsSetID(id) && !slices.Contains(all, id) {
 			return p, fmt.Errorf("%w with ID %q in %s", ErrNotFound, id, s.Path(""))
 		}
 	}
@@ -218,7 +224,8 @@ func planSets(ctx context.Context, s Store, o PruneOptions) (p pruneSets, err er
 		p.sets = append(p.sets, t)
 		marks := p.named
 		if !p.named[id] {
-			if newer[t.Members[0].Cluster]++; newer[t.Members[0].Cluster] > o.Keep {
+			newer[t.Members[0].Cluster]++
+			if newer[t.Members[0].Cluster] > o.Keep {
 				continue
 			}
 			marks = p.kept

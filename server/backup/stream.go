@@ -32,7 +32,8 @@ func encodeKnown(known map[chunk]bool) []byte {
 	var b []byte
 	listed := 0
 	for c := range known {
-		if listed++; listed > knownMax {
+		listed++
+		if listed > knownMax {
 			break
 		}
 		b = binary.LittleEndian.AppendUint32(append(b, c.Sum[:]...), c.Size)
@@ -120,7 +121,8 @@ func (s *sender) checkPace(ctx context.Context) integrity.Pace {
 	var sent time.Time
 	unpaced := 0
 	return func(bytes int) (err error) {
-		if unpaced += bytes; unpaced < paceBytes {
+		unpaced += bytes
+		if unpaced < paceBytes {
 			return nil
 		}
 		err, unpaced = s.pacer.wait(ctx, unpaced), 0

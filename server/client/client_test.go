@@ -281,7 +281,8 @@ func TestFailover(t *testing.T) {
 			nodes[i], urls[i] = n, n.URL()
 		})
 	}
-	if starting.Wait(); t.Failed() {
+	starting.Wait()
+	if t.Failed() {
 		return
 	}
 	c := connect(t, client.Config{Servers: urls, RetryTimeout: time.Minute})

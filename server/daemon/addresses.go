@@ -60,7 +60,8 @@ func (n *Node) confirmEntry(ctx context.Context) error {
 		n.cfg.entryConfirmed = string(recorded) != entry
 		return nil
 	}
-	if n.cfg.entryConfirmed = isOwnName(ctx, entry, n.cfg.Peer) || leadsTo(ctx, entry, n.cfg.Peer); n.cfg.entryConfirmed {
+	n.cfg.entryConfirmed = isOwnName(ctx, entry, n.cfg.Peer) || leadsTo(ctx, entry, n.cfg.Peer)
+	if n.cfg.entryConfirmed {
 		return os.RemoveAll(path)
 	}
 	n.log.Warn("this node's entry in --peers does not lead to it, so it advertises --peer", "entry", entry,

@@ -62,7 +62,8 @@ func Collect(ctx context.Context, c *api.Client, seconds int) (*Report, error) {
 	if len(r.files) == 0 || !r.admitted && refused(r.failure) {
 		return nil, r.failure
 	}
-	if slices.Sort(r.Missing); len(r.Missing) > 0 {
+	slices.Sort(r.Missing)
+	if len(r.Missing) > 0 {
 		r.files["missing.txt"] = []byte(strings.Join(r.Missing, "\n") + "\n")
 	}
 	return r, ctx.Err()

@@ -57,13 +57,15 @@ func (f *Facts) gatherCells(ctx context.Context, c *api.Client, cells wire.Cells
 	f.Installation = in
 	var known []string
 	for _, cell := range cells.Cells {
-		if known = append(known, cell.ClusterID); !cell.Up && cell.State != wire.CellJoining {
+		known = append(known, cell.ClusterID)
+		if !cell.Up && cell.State != wire.CellJoining {
 			unreadable = fmt.Errorf("cell %d is down", cell.ID)
 		}
 	}
 	var routes sync.WaitGroup
 	routes.Go(func() { in.StuckRoutes, in.RoutesErr = stuckRoutes(ctx, c) })
-	if in.gatherEach(ctx, c, known); len(in.brokenLinks()) > 0 {
+	in.gatherEach(ctx, c, known)
+	if len(in.brokenLinks()) > 0 {
 		select {
 		case <-time.After(linkSettles):
 			in.gatherEach(ctx, c, known)
@@ -116,7 +118,8 @@ func (in *Installation) brokenLinks() map[string][]string {
 				sees[labelOf(s, "cell")] = s.GetGauge().GetValue() == 1
 			}
 			for to, up := range sees {
-				if running[to] = running[to] || up; !up && sees[id] {
+				running[to] = running[to] || up
+				if !up && sees[id] {
 					failing[to] = append(failing[to], n.ID+" of cell "+id)
 				}
 			}

@@ -203,7 +203,8 @@ func checkLag(f *Facts, report report) string {
 		newest = max(newest, applied)
 	}
 	for n, applied := range f.gauges("tercet_raft_applied_index") {
-		if worst = max(worst, newest-applied); newest-applied > lagEntriesMax {
+		worst = max(worst, newest-applied)
+		if newest-applied > lagEntriesMax {
 			report(Warning, fmt.Sprintf("%s is %.0f log entries behind", n.ID, newest-applied),
 				"wait if it has just restarted or joined; otherwise check its disk, CPU and network")
 		}

@@ -160,7 +160,8 @@ func scrapeMember(ctx context.Context, c *api.Client, member wire.ClusterNode, c
 			}
 			err = fmt.Errorf("node %s responds at %s", id, base)
 		}
-		if first = cmp.Or(first, err); member.Unreachable {
+		first = cmp.Or(first, err)
+		if member.Unreachable {
 			break
 		}
 	}

@@ -72,7 +72,8 @@ func eachGroup(list func(after string) (wire.Groups, error), visit func(wire.Gro
 		for _, g := range page.Groups {
 			visit(g)
 		}
-		if after = page.Next; after == "" || err != nil {
+		after = page.Next
+		if after == "" || err != nil {
 			return err
 		}
 	}
@@ -84,7 +85,8 @@ func eachTopic(ctx context.Context, c *api.Client, visit func(wire.Topic)) error
 		for _, t := range page.Topics {
 			visit(t)
 		}
-		if after = page.Next; after == "" || err != nil {
+		after = page.Next
+		if after == "" || err != nil {
 			return err
 		}
 	}

@@ -32,7 +32,8 @@ func outlier(figures map[string]time.Duration) (id string, others time.Duration)
 		return "", 0
 	}
 	ids := slices.SortedFunc(maps.Keys(figures), func(a, b string) int { return int(figures[b] - figures[a]) })
-	if others = figures[ids[1]]; figures[ids[0]] < max(others+outlierMargin, outlierFactor*others) {
+	others = figures[ids[1]]
+	if figures[ids[0]] < max(others+outlierMargin, outlierFactor*others) {
 		return "", 0
 	}
 	return ids[0], others

@@ -108,7 +108,8 @@ func (f *Facts) confirmUnread(ctx context.Context, c *api.Client, u *Unread, stu
 		}
 		u.Deployment, u.ExpiresAt = r.DeploymentID, r.ExpiresAt
 		if u.Group == "" {
-			if unread = expiresUnread(r, f.date(), stuckAfter); !unread {
+			unread = expiresUnread(r, f.date(), stuckAfter)
+			if !unread {
 				return false
 			}
 		} else if within(r.AskedSecondsAgo, pollerAbsence) {

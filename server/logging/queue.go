@@ -106,7 +106,8 @@ func (q *Queue) Write(text []byte) (int, error) {
 func (q *Queue) add(kind string, text []byte) (idle bool) {
 	q.lines = append(q.lines, line{kind, bytes.Clone(text)})
 	q.buffered[kind] += len(text)
-	if idle = q.drained == nil; idle {
+	idle = q.drained == nil
+	if idle {
 		q.drained = make(chan struct{})
 		go q.drain()
 	}
@@ -186,7 +187,8 @@ func (q *Queue) Close() {
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.awaitDrained(waitPerSecond); q.drained != nil {
+	q.awaitDrained(waitPerSecond)
+	if q.drained != nil {
 		growPipe(q.out)
 		q.awaitDrained(closeTimeout)
 	}

@@ -45,7 +45,8 @@ func TestBlockedOutput(t *testing.T) {
 			}
 			log.Info("audit", "who", "root")
 			fmt.Fprintln(q, "the last error")
-			if q.Close(); time.Since(start) != 2*waitPerSecond+closeTimeout {
+			q.Close()
+			if time.Since(start) != 2*waitPerSecond+closeTimeout {
 				t.Errorf("waited for %s", time.Since(start))
 			}
 			close(resume)
@@ -64,7 +65,8 @@ func TestSlowOutput(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log, q, out := open(false, func() error { time.Sleep(3 * time.Millisecond); return nil })
 		start := time.Now()
-		if log.Info("first"); out.Len() == 0 {
+		log.Info("first")
+		if out.Len() == 0 {
 			t.Error("a crash would lose the line")
 		}
 		for range 100 {
@@ -73,7 +75,8 @@ func TestSlowOutput(t *testing.T) {
 		if time.Since(start) > waitPerSecond {
 			t.Errorf("waited for %s", time.Since(start))
 		}
-		if q.Close(); strings.Count(out.String(), "more") != 100 {
+		q.Close()
+		if strings.Count(out.String(), "more") != 100 {
 			t.Errorf("lines are missing:\n%s", out)
 		}
 	})
@@ -86,7 +89,8 @@ func TestFailedOutput(t *testing.T) {
 	q.Close()
 	err = nil
 	log.Info("back")
-	if q.Close(); !strings.Contains(out.String(), "audit=1 errors=0 other=0") {
+	q.Close()
+	if !strings.Contains(out.String(), "audit=1 errors=0 other=0") {
 		t.Errorf("the loss is not reported:\n%s", out)
 	}
 }

@@ -279,7 +279,8 @@ func (k *Keeper) Follow(ctx context.Context, b Backend) {
 		err := k.handOver(ctx, b)
 		if err == nil {
 			var rotating bool
-			if rotating, err = k.renew(ctx, b); rotating {
+			rotating, err = k.renew(ctx, b)
+			if rotating {
 				wait = stepEvery
 			}
 		}

@@ -118,7 +118,8 @@ func (b *batch) deliver(stop func(), valid func() bool) {
 		}
 		unreceived := part.releaseUnreceived(results)
 		if worst.reason == "" || a.verdict == overloaded {
-			if worst = a; unreceived {
+			worst = a
+			if unreceived {
 				worst.reason = notReceived
 			}
 		}
@@ -148,7 +149,8 @@ func (b *batch) shrink(a outcome) []*batch {
 		return nil
 	}
 	first, second := *b, *b
-	if first.byID = half == 0; first.byID {
+	first.byID = half == 0
+	if first.byID {
 		if !first.route() {
 			return nil
 		}
@@ -229,7 +231,8 @@ func (b *batch) load(budget *push) bool {
 					unreadable = append(unreadable, ds[i])
 				}
 			}
-			if ds = readable; len(ds) == 0 {
+			ds = readable
+			if len(ds) == 0 {
 				return nil, false
 			}
 			if len(unreadable) > 0 {
@@ -246,7 +249,8 @@ func (b *batch) load(budget *push) bool {
 	for i := range ds {
 		size += int64(len(ds[i].Body))
 	}
-	if size = min(size, b.d.share); ok && !budget.reserveBudget(size) {
+	size = min(size, b.d.share)
+	if ok && !budget.reserveBudget(size) {
 		for !budget.reserveBudget(size) {
 			if waitUntil(b.worker.ctx, nil, time.Now().Add(budgetPoll)) != nil {
 				return false
@@ -331,7 +335,8 @@ func (b *batch) finish(results map[string]result, a outcome) {
 		// For a message pushed without its body, the endpoint may have taken over the lease with a receive by ID. Look up the current
 		// lease.
 		if !b.inline(d) {
-			if receipt, _, _ = b.single(d).currentLease(); r.acknowledged && receipt == d.Receipt {
+			receipt, _, _ = b.single(d).currentLease()
+			if r.acknowledged && receipt == d.Receipt {
 				continue // it is settled, or was never received
 			}
 		}

@@ -10,8 +10,10 @@ import (
 // snapshotOf returns a running subscription's state. An otherwise working subscription is reported as "blocked" while a limit stops
 // delivery from one of its topics, and the snapshot's reason names that limit.
 func (d *Dispatcher) snapshotOf(f *runner) (s snapshot, reason string) {
-	if s = f.ep.snapshot(); s.state == "active" || s.state == "failing" && s.breaker == breakerClosed.String() {
-		if reason = d.blockedBy(f); reason != "" {
+	s = f.ep.snapshot()
+	if s.state == "active" || s.state == "failing" && s.breaker == breakerClosed.String() {
+		reason = d.blockedBy(f)
+		if reason != "" {
 			s.state = "blocked"
 		}
 	}

@@ -231,7 +231,8 @@ func (e *endpoint) wakeCanariesLocked() {
 func (e *endpoint) stuck(after time.Duration) (stuck, healthy bool, next time.Time) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.canary.asleep = !e.closedToNewLocked(); e.canary.asleep {
+	e.canary.asleep = !e.closedToNewLocked()
+	if e.canary.asleep {
 		return false, false, time.Time{}
 	}
 	now := time.Now()

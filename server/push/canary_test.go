@@ -252,7 +252,8 @@ func TestCanariesSpareEndpoint(t *testing.T) {
 			s := simulate(t)
 			s.publish(1000, c.body)
 			for range 600 {
-				if time.Sleep(time.Second); c.arrivals {
+				time.Sleep(time.Second)
+				if c.arrivals {
 					s.publish(1, c.body)
 				}
 			}

@@ -40,7 +40,8 @@ func TestOnlyChangedSubscriptionsAreDecodedAgain(t *testing.T) {
 		got = append(got, fmt.Sprint(s.Topic, " ", s.URL, " reused=", slices.Contains(before, s)))
 	}
 	want := []string{"changed http://127.0.0.1:1024/new reused=false", "kept http://127.0.0.1:1024/old reused=true"}
-	if slices.Sort(got); !slices.Equal(got, want) {
+	slices.Sort(got)
+	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

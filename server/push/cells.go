@@ -157,14 +157,16 @@ func mergeStates(a, b *wire.SubscriptionState) *wire.SubscriptionState {
 	}
 	s := *a
 	s.State, s.Breaker = worse(stateOrder, a.State, b.State), worse(breakerOrder, a.Breaker, b.Breaker)
-	if s.BlockedReason = ""; s.State == "blocked" {
+	s.BlockedReason = ""
+	if s.State == "blocked" {
 		s.BlockedReason = cmp.Or(a.BlockedReason, b.BlockedReason)
 	}
 	s.OpenSince, s.NextProbe, s.OldestPushAt = earlier(a.OpenSince, b.OpenSince), earlier(a.NextProbe, b.NextProbe), earlier(a.OldestPushAt, b.OldestPushAt)
 	s.Inflight, s.Limit, s.Stalled, s.Topics = a.Inflight+b.Inflight, a.Limit+b.Limit, a.Stalled+b.Stalled, a.Topics+b.Topics
 	s.Requests, s.Succeeded, s.Failed = a.Requests+b.Requests, a.Succeeded+b.Succeeded, a.Failed+b.Failed
 	s.RecentRequests, s.RecentFailed = a.RecentRequests+b.RecentRequests, a.RecentFailed+b.RecentFailed
-	if s.LastPushAt = max(a.LastPushAt, b.LastPushAt); b.LastErrorAt > a.LastErrorAt {
+	s.LastPushAt = max(a.LastPushAt, b.LastPushAt)
+	if b.LastErrorAt > a.LastErrorAt {
 		s.LastError, s.LastErrorAt = b.LastError, b.LastErrorAt
 	}
 	s.RecentErrors = mergeErrors(a.RecentErrors, b.RecentErrors)

@@ -28,7 +28,8 @@ func (d *Dispatcher) censusHere(ctx context.Context, r census.Request) (all *cen
 		} else {
 			all.Add(page)
 		}
-		if r.After = page.Next; r.After == "" {
+		r.After = page.Next
+		if r.After == "" {
 			return all, nil
 		}
 	}

@@ -102,7 +102,8 @@ func (v *survey) drain(ctx context.Context, deployment string, subs []*Subscript
 	for range drainAttempts {
 		before := v.d.pushesBegun(ctx, subs)
 		for range 2 {
-			if out, err = v.count(ctx, deployment, groups); !out.Drained {
+			out, err = v.count(ctx, deployment, groups)
+			if !out.Drained {
 				return out, err
 			}
 		}
@@ -172,7 +173,8 @@ func (d *Dispatcher) Drained(ctx context.Context, deployment string) (out wire.D
 	if err != nil {
 		return out, err
 	}
-	if out, err = v.count(ctx, deployment, groups); out.Drained {
+	out, err = v.count(ctx, deployment, groups)
+	if out.Drained {
 		err = errs.New(errs.NotFound, "no subscription has the deployment %q, and none of its messages waits for one: it has retired, or the ID is wrong", deployment)
 	}
 	return out, err

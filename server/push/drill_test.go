@@ -39,7 +39,8 @@ func (r *rig) state(id string, ok func(*wire.SubscriptionState) bool) wire.Subsc
 		if s.State == nil {
 			return errors.New("there is no state")
 		}
-		if last = *s.State; !ok(s.State) {
+		last = *s.State
+		if !ok(s.State) {
 			return fmt.Errorf("%+v", last)
 		}
 		return nil
@@ -844,7 +845,8 @@ func TestScopes(t *testing.T) {
 		q.Header.Set("Authorization", "Bearer "+tokens[i].Name)
 		q.Header.Set("Content-Type", "application/json")
 		w := httptest.NewRecorder()
-		if s.ServeHTTP(w, q); w.Code != c.want {
+		s.ServeHTTP(w, q)
+		if w.Code != c.want {
 			t.Errorf("with the scopes %s: %d %s, want %d", c.scopes, w.Code, w.Body, c.want)
 		}
 	}
@@ -854,7 +856,8 @@ func TestScopes(t *testing.T) {
 	q := httptest.NewRequest(http.MethodGet, "http://127.0.0.1/v1/deployments/blue/drain", nil)
 	q.Header.Set("Authorization", "Bearer token-3")
 	w := httptest.NewRecorder()
-	if s.ServeHTTP(w, q); w.Code != http.StatusForbidden || strings.Contains(w.Body.String(), "payments") {
+	s.ServeHTTP(w, q)
+	if w.Code != http.StatusForbidden || strings.Contains(w.Body.String(), "payments") {
 		t.Errorf("draining: %d %s", w.Code, w.Body)
 	}
 }

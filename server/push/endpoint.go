@@ -533,7 +533,8 @@ func (e *endpoint) release(v verdict, reason string, pause time.Duration) {
 // returnSlotLocked counts one running request less. If that frees a slot of the shared pool, it returns the endpoint that waits for one, on
 // which the caller must call offerPoolSlot with no lock held.
 func (e *endpoint) returnSlotLocked() *endpoint {
-	if e.inflight--; e.pooled <= max(e.inflight-requestsFree, 0) {
+	e.inflight--
+	if e.pooled <= max(e.inflight-requestsFree, 0) {
 		return nil
 	}
 	e.pooled--

@@ -186,7 +186,8 @@ func TestLimit(t *testing.T) {
 	if limit() != 1 {
 		t.Errorf("after many overloads the limit is %d", limit())
 	}
-	if e = testEndpoint(Subscription{MaxConcurrency: 3}); e.snapshot().limit != 3 {
+	e = testEndpoint(Subscription{MaxConcurrency: 3})
+	if e.snapshot().limit != 3 {
 		t.Errorf("maxConcurrency 3 begins with %d", e.snapshot().limit)
 	}
 	for range 5 {
@@ -416,10 +417,12 @@ func TestProbeAmongOldRequests(t *testing.T) {
 	if !failed.end() {
 		t.Error("an older request can end the probe")
 	}
-	if old.stall("no answer"); e.breaker != breakerProbing {
+	old.stall("no answer")
+	if e.breaker != breakerProbing {
 		t.Errorf("an older request ended the probe: %v", e.breaker)
 	}
-	if probe.stall("no answer"); e.breaker != breakerOpen {
+	probe.stall("no answer")
+	if e.breaker != breakerOpen {
 		t.Errorf("a probe that has stalled left the breaker %v", e.breaker)
 	}
 }

@@ -149,9 +149,11 @@ func (d *Dispatcher) redrive(ctx context.Context, g wire.DrainGroup, deployment 
 				command.Filter.IDs = append(command.Filter.IDs, message.ID)
 			}
 		}
-		if q.From = a.Next; len(command.Filter.IDs) > 0 {
+		q.From = a.Next
+		if len(command.Filter.IDs) > 0 {
 			reply, err := apply(ctx, b, &command)
-			if out.Redriven += reply.Count; err != nil {
+			out.Redriven += reply.Count
+			if err != nil {
 				return err
 			}
 		}

@@ -59,7 +59,8 @@ func (h *holdCheck) check(ctx context.Context, topic, group, deployment string) 
 			return err
 		}
 		var subscribed bool
-		if groups, subscribed = pushedGroups(subs, topic, group, deployment); len(groups) == 0 || slices.Contains(groups, group) {
+		groups, subscribed = pushedGroups(subs, topic, group, deployment)
+		if len(groups) == 0 || slices.Contains(groups, group) {
 			return nil
 		}
 		// A publisher may lease its message in an existing group that has no push subscription, because such a group's consumers poll.

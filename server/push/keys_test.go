@@ -51,7 +51,8 @@ func TestPostponedMessageFreesItsKey(t *testing.T) {
 		t.Fatal(status)
 	}
 	p.reply(200, "", `{"status":"success"}`)
-	if p = app.next(); string(p.body) != "now" {
+	p = app.next()
+	if string(p.body) != "now" {
 		t.Errorf("pushed %q", p.body)
 	}
 	r.ack(p)

@@ -278,7 +278,8 @@ func (p *push) load() bool {
 		one := []proto.Delivery{p.delivery}
 		err := d.backend.Load(one)
 		d.loads.Release(1)
-		if p.delivery = one[0]; err != nil || p.delivery.Gone {
+		p.delivery = one[0]
+		if err != nil || p.delivery.Gone {
 			if !p.delivery.Gone {
 				p.settle(afterFailedLoad)
 			}

@@ -454,7 +454,8 @@ func testPutOff(t *testing.T, inline int64) {
 	r.publish("orders", "now")
 	app.none()
 	p.reply(200, "", `{"status":"success"}`)
-	if p = next(); string(p.body) != "now" {
+	p = next()
+	if string(p.body) != "now" {
 		t.Errorf("pushed %q", p.body)
 	}
 	r.ack(p)
@@ -468,7 +469,8 @@ func testPutOff(t *testing.T, inline int64) {
 		t.Errorf("put off by an hour, it is %v and comes after %d ms", g.State, g.NextAt-g.LeasedAt)
 	}
 	r.advance(time.Hour + 2*time.Second)
-	if p = next(); string(p.body) != "later" || p.Header.Get("ce-vqsdeliverycount") != "2" {
+	p = next()
+	if string(p.body) != "later" || p.Header.Get("ce-vqsdeliverycount") != "2" {
 		t.Errorf("pushed %q for the %sth time", p.body, p.Header.Get("ce-vqsdeliverycount"))
 	}
 	r.ack(p)
@@ -549,7 +551,8 @@ func TestInitialDelay(t *testing.T) {
 	r.advance(80 * time.Second)
 	app.none()
 	r.advance(11 * time.Second)
-	if p = app.next(); string(p.body) != "new" {
+	p = app.next()
+	if string(p.body) != "new" {
 		t.Errorf("pushed %q", p.body)
 	}
 	r.ack(p)

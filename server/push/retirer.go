@@ -80,11 +80,13 @@ func (r *retirer) pass(ctx context.Context) (next time.Duration, _ error) {
 	watches := map[pruning]*watch{}
 	for i, m := range pruned {
 		key := pruning{m.app.Name, m.ID, m.PrunedAt}
-		if watches[key] = r.watches[key]; watches[key] == nil || term != r.term {
+		watches[key] = r.watches[key]
+		if watches[key] == nil || term != r.term {
 			watches[key] = &watch{searchedAt: -searchEvery, changedAt: page.Now}
 		}
 		wait, failed := r.examine(ctx, c, m, watches[key], page.Now, page.Usages[i].Idle)
-		if err = cmp.Or(err, failed); wait > 0 && (next == 0 || wait < next.Milliseconds()) {
+		err = cmp.Or(err, failed)
+		if wait > 0 && (next == 0 || wait < next.Milliseconds()) {
 			next = time.Duration(wait) * time.Millisecond
 		}
 	}

@@ -18,7 +18,8 @@ func (r *rig) waiting(topic, id string, n uint32) (g wire.GroupStory) {
 		if err != nil {
 			return err
 		}
-		if g = s.Groups[0]; g.State != "waiting" || g.Deliveries != n {
+		g = s.Groups[0]
+		if g.State != "waiting" || g.Deliveries != n {
 			return fmt.Errorf("%+v", g)
 		}
 		return nil
@@ -86,7 +87,8 @@ func TestRetryDelay(t *testing.T) {
 		seen := map[time.Duration]bool{}
 		for seed := range uint64(100) {
 			d := growing.retryDelay(n, seed) / time.Second
-			if seen[d] = true; d > full || d < max(full*3/4, 100) || fixed.retryDelay(n, seed) != 100*time.Second {
+			seen[d] = true
+			if d > full || d < max(full*3/4, 100) || fixed.retryDelay(n, seed) != 100*time.Second {
 				t.Fatalf("attempt %d: %d s, or %v without a maximum", n, d, fixed.retryDelay(n, seed))
 			}
 		}

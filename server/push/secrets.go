@@ -36,7 +36,8 @@ func (c *catalog) routeSecrets(r *application.Record, known *application.KnownRo
 func (c *catalog) secretsFor(s *Subscription) (secrets []Secret, reused bool) {
 	if r := c.record(s.Source); r != nil && r.Known(s.route()) != nil {
 		known := r.Known(s.route())
-		if secrets = c.routeSecrets(r, known); secrets != nil {
+		secrets = c.routeSecrets(r, known)
+		if secrets != nil {
 			return secrets, true
 		}
 		if known.Vercel {

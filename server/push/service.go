@@ -301,7 +301,8 @@ func (d *Dispatcher) effective(ctx context.Context, w *wire.Subscription) *wire.
 	for i, topic := range names {
 		g, err := groupOf(ctx, b, groupKey{topic, w.ConsumerGroup})
 		previous := e.Group
-		if e = t.effectiveIn(g); err != nil || i > 0 && len(settings.Subscriptions().Changed(&previous, &e.Group)) > 0 {
+		e = t.effectiveIn(g)
+		if err != nil || i > 0 && len(settings.Subscriptions().Changed(&previous, &e.Group)) > 0 {
 			return nil
 		}
 	}

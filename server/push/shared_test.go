@@ -111,7 +111,8 @@ func TestRateSpacesWholeBatches(t *testing.T) {
 		p.reply(204)
 		total += uint64(want)
 		r.acknowledged("t", "g", total)
-		if r.advance(50 * time.Minute); r.group("t", "g").Delivered != total {
+		r.advance(50 * time.Minute)
+		if r.group("t", "g").Delivered != total {
 			t.Fatal("a batch came early")
 		}
 		r.advance(10 * time.Minute)

@@ -29,7 +29,8 @@ func readTable(ctx context.Context, b Backend) (docs []proto.StoredDocument, _ e
 		if err != nil {
 			return nil, err
 		}
-		if docs = append(docs, a.Documents...); !a.More || len(a.Documents) == 0 {
+		docs = append(docs, a.Documents...)
+		if !a.More || len(a.Documents) == 0 {
 			return docs, nil
 		}
 	}

@@ -168,7 +168,8 @@ func fromWire(w *wire.Subscription, guard *Guard) (*Subscription, error) {
 			problem("%v", err)
 		}
 	}
-	if settings.Subscriptions().Copy(s, w); s.Ordered && s.KeyConcurrency > 1 {
+	settings.Subscriptions().Copy(s, w)
+	if s.Ordered && s.KeyConcurrency > 1 {
 		problem("an ordered subscription has one message per key in flight, so keyConcurrency can only be 1")
 	}
 	s.InlineMax = number("inlineBytesMax", w.InlineBytesMax, inlineBytesMax, 0, inlineBytesMax)

@@ -141,7 +141,8 @@ func (l *topicWorker) step() error {
 	reply, err := l.receive(t, min(asked*size, room))
 	granted, ds := time.Now(), reply.Deliveries
 	pause.Point("push: received")
-	if l.found = len(ds) > 0; l.found {
+	l.found = len(ds) > 0
+	if l.found {
 		if l.group != ds[0].Receipt.Group {
 			// Apply the subscription's settings again: the group or its topic may have been deleted, and recreated without them by another
 			// receive.
@@ -226,7 +227,8 @@ func (l *topicWorker) resolve() *settings.Effective {
 }
 
 func (l *topicWorker) count(n int64) {
-	if l.underway.Add(n); n < 0 {
+	l.underway.Add(n)
+	if n < 0 {
 		syncutil.Signal(l.ended)
 	}
 }

@@ -47,7 +47,8 @@ func TestKeysAndHolds(t *testing.T) {
 	keys := func(topic, group, header string) (keys string) {
 		t.Helper()
 		for _, m := range home.receive(topic, group) {
-			if keys += m.Headers[header]; m.Headers[header] != string(m.Body[:1]) || len(m.Headers) != 1 {
+			keys += m.Headers[header]
+			if m.Headers[header] != string(m.Body[:1]) || len(m.Headers) != 1 {
 				t.Errorf("message %.5s has the headers %v", m.Body, m.Headers)
 			}
 		}

@@ -198,7 +198,8 @@ func TestRelocationIsTheFirstOnlyWithProof(t *testing.T) {
 				w.Write(wire.AppendFrame(nil, nil, nil))
 			})
 			home.on("probe", reply(200, `{"cell":0}`))
-			if away.awaitRelocation(0); got.Load() != c.want {
+			away.awaitRelocation(0)
+			if got.Load() != c.want {
 				t.Errorf("got %v, want %s", got.Load(), c.want)
 			}
 		})

@@ -66,7 +66,8 @@ func (n *Neighbour) readPolicy(query documents.Query) (_ Entries, revision uint6
 	entries := Entries{}
 	all, err := documents.Read(query, n.policyTable(), "")
 	for _, d := range all {
-		if entries[d.Key] = d.Value; d.Key == clusterKey {
+		entries[d.Key] = d.Value
+		if d.Key == clusterKey {
 			revision = d.Revision
 		}
 	}

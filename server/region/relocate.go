@@ -254,7 +254,8 @@ func (p *pass) settle(ctx context.Context) error {
 		}
 	}
 	_, _ = p.askLeader(ctx, freed) // otherwise a scan corrects the count
-	if p.progressed = true; len(p.blocked) == 0 {
+	p.progressed = true
+	if len(p.blocked) == 0 {
 		p.relocationError.Store(nil)
 	}
 	return nil

@@ -487,7 +487,8 @@ func receipts(t *testing.T, target Target, topic string) {
 	first := ""
 	for i := range len(receipt) * 8 {
 		b := []byte(receipt)
-		if b[i/8] ^= 1 << (i % 8); b[i/8] >= 0x80 || i%8 > 2 && i%24 != 0 {
+		b[i/8] ^= 1 << (i % 8)
+		if b[i/8] >= 0x80 || i%8 > 2 && i%24 != 0 {
 			continue // skip non-ASCII results, and test the higher bits of a byte at only some positions
 		}
 		res := request(t, target, "DELETE", lease(topic, "g", string(b)), "")
@@ -496,7 +497,8 @@ func receipts(t *testing.T, target Target, topic string) {
 		}
 		var e wire.Error
 		json.Unmarshal(res.body, &e)
-		if first = cmp.Or(first, e.Error); e.Error != first {
+		first = cmp.Or(first, e.Error)
+		if e.Error != first {
 			t.Errorf("bit %d flipped: %q, and others %q", i, e.Error, first)
 		}
 	}

@@ -154,7 +154,8 @@ func (f *http2Flood) run(host string, config *tls.Config) error {
 	}
 	b := appendFrame([]byte("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"), frameSettings, 0, 0, nil)
 	for n := 0; n < f.pieces && err == nil; n++ {
-		if b = f.next(b, n); len(b) >= frameBytesMax {
+		b = f.next(b, n)
+		if len(b) >= frameBytesMax {
 			_, err = conn.Write(b)
 			b = b[:0]
 		}

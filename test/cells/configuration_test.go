@@ -370,7 +370,8 @@ func TestDeletionFreesTheRoute(t *testing.T) {
 		in.at(0).move("t", 1)
 		in.at(0).publish("t", "b")
 		equal(t, "messages", in.at(1).consume("t", "g"), "a b")
-		if in.at(1).ok("DELETE /v1/topics/t", ""); round%2 == 1 {
+		in.at(1).ok("DELETE /v1/topics/t", "")
+		if round%2 == 1 {
 			in.awaitRoutes(0)
 		}
 	}

@@ -64,7 +64,8 @@ func startWith(t testing.TB, binary string, sizes ...int) *installation {
 		}
 	}
 	for cell, c := range in.cells {
-		if c.WaitInSync(c.Zones()...); cell > 0 {
+		c.WaitInSync(c.Zones()...)
+		if cell > 0 {
 			in.at(0).cli("", "cell add "+c.Nodes[0].URL())
 		}
 	}
@@ -178,7 +179,8 @@ func (n node) do(request, body string, header ...string) response {
 	method, path, _ := strings.Cut(request, " ")
 	q, _ := http.NewRequestWithContext(n.in.t.Context(), method, n.URL()+path, strings.NewReader(body))
 	q.Header.Set("Content-Type", wire.MediaJSON)
-	if q.Close = true; n.in.token != "" {
+	q.Close = true
+	if n.in.token != "" {
 		q.Header.Set("Authorization", "Bearer "+n.in.token)
 	}
 	for pair := range slices.Chunk(header, 2) {

@@ -29,7 +29,8 @@ func TestManyConnections(t *testing.T) {
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err != nil {
 		t.Fatal(err)
 	}
-	if files.Cur = files.Max; syscall.Setrlimit(syscall.RLIMIT_NOFILE, &files) != nil || files.Cur < uint64(n+1000) {
+	files.Cur = files.Max
+	if syscall.Setrlimit(syscall.RLIMIT_NOFILE, &files) != nil || files.Cur < uint64(n+1000) {
 		t.Fatalf("this test needs %d file descriptors, the limit is %d: ulimit -n", n+1000, files.Cur)
 	}
 	c := harness.Start(t, harness.Options{})

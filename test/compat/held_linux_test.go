@@ -34,8 +34,11 @@ func (j *jobTally) record(job int, connection *atomic.Int32) {
 	earlier := j.receivers[job].Swap(connection)
 	if earlier == nil {
 		j.distinct.Add(1)
-	} else if j.repeats.Add(1); earlier.Add(1) > 1 {
-		j.excess.Add(1)
+	} else {
+		j.repeats.Add(1)
+		if earlier.Add(1) > 1 {
+			j.excess.Add(1)
+		}
 	}
 }
 
@@ -110,7 +113,8 @@ func TestHeldPopsThroughFaults(t *testing.T) {
 		}
 		switch fault % 3 {
 		case 0:
-			if victim.Kill(); fault%24 == 3 {
+			victim.Kill()
+			if fault%24 == 3 {
 				awaitJobs() // the other nodes return them
 			}
 			victim.Start()

@@ -289,7 +289,8 @@ func (k *conn) swap(client int, stream, watched bool, key, value string, begin t
 	case !watched:
 		swap.read = absent(strings.Fields(strings.Trim(last, "[]"))[0])
 	}
-	if swap.value = value; stream {
+	swap.value = value
+	if stream {
 		swap.value = oneMore(swap.read)
 	}
 	end := now()

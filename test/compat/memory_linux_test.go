@@ -43,7 +43,8 @@ func TestConcurrentLargeValuesKeepToTheMemoryBudget(t *testing.T) {
 		}
 		all.Wait()
 		peak := peakKiB(t, node.Process().PID) >> 10
-		if t.Logf("after %.12q the node's peak is %d MiB", command, peak); peak > peakMiBMax {
+		t.Logf("after %.12q the node's peak is %d MiB", command, peak)
+		if peak > peakMiBMax {
 			t.Fatalf("that is more than %d MiB", peakMiBMax)
 		}
 	}

@@ -100,7 +100,8 @@ func settled(t *testing.T, addr, line string) (got string) {
 			return err
 		}
 		defer c.nc.Close()
-		if got, err = c.do(line); strings.HasPrefix(got, "-") {
+		got, err = c.do(line)
+		if strings.HasPrefix(got, "-") {
 			return errors.New(got)
 		}
 		return err

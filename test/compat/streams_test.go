@@ -214,7 +214,8 @@ func TestPendingList(t *testing.T) {
 				unsure += len(ids) - count
 			}
 		}
-		if cursor = next; cursor == "0-0" {
+		cursor = next
+		if cursor == "0-0" {
 			break
 		}
 	}

@@ -44,7 +44,8 @@ func testDropInDoctor(t *testing.T) {
 	var advice string
 	for _, line := range []string{"tercet doctor", "tercet doctor --production"} {
 		advice = fmt.Sprint(try(nil, words(in+line)...))
-		if wantText(t, advice, "--requirepass"); strings.Contains(advice, "user set") {
+		wantText(t, advice, "--requirepass")
+		if strings.Contains(advice, "user set") {
 			t.Errorf("%s:\n%s", line, advice)
 		}
 	}

@@ -131,12 +131,14 @@ func runLoad(b *testing.B, in *installation, via []*harness.Node, w bench.Worklo
 	}
 	begin, end := hooks.Begin, hooks.End
 	hooks.Begin = func() {
-		if cpu = cpuTime(b, nodesOf(in.cells...)); begin != nil {
+		cpu = cpuTime(b, nodesOf(in.cells...))
+		if begin != nil {
 			begin()
 		}
 	}
 	hooks.End = func() {
-		if cpu = cpuTime(b, nodesOf(in.cells...)) - cpu; end != nil {
+		cpu = cpuTime(b, nodesOf(in.cells...)) - cpu
+		if end != nil {
 			end()
 		}
 	}

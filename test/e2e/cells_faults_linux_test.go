@@ -273,7 +273,8 @@ func (r *cellRun) changeMain(step string, f cellFault, c routeChange) {
 	for _, cl := range clients[:2] {
 		harness.Until(r.t, 10*time.Second, "a message to hold", func() error {
 			ds, a := cl.Receive(ctx, harness.Receive{Topic: "main", Group: "holder", Max: 1, Visibility: lease, Wait: time.Second})
-			if held = append(held, ds...); len(ds) == 0 {
+			held = append(held, ds...)
+			if len(ds) == 0 {
 				return errors.New(a.String())
 			}
 			return nil

@@ -221,7 +221,8 @@ func TestRegionFailoverAcrossCells(t *testing.T) {
 	}
 	var got []string
 	drainTopic(t, apiOf(t, "", home[1].Nodes...), "orders", func(body []byte) { got = append(got, string(body)) })
-	if slices.Sort(got); !slices.Equal(got, sent) {
+	slices.Sort(got)
+	if !slices.Equal(got, sent) {
 		t.Errorf("the home region has %v, want each of %d keys once", got, len(sent))
 	}
 }

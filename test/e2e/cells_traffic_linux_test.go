@@ -151,7 +151,8 @@ func (tr *traffic) newestKeys(n int) (keys []int) {
 	harness.Until(tr.t, 10*time.Second, "confirmed idempotency keys", func() error {
 		tr.mu.Lock()
 		defer tr.mu.Unlock()
-		if keys = slices.Sorted(maps.Keys(tr.confirmed)); len(keys) < n {
+		keys = slices.Sorted(maps.Keys(tr.confirmed))
+		if len(keys) < n {
 			return errNotYet
 		}
 		return nil

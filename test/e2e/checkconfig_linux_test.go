@@ -23,7 +23,8 @@ func TestCheckConfigNamesAnUnreadableDirectory(t *testing.T) {
 	defer os.Chmod(dir, 0o700)
 	// The other user may not be able to reach the binary by its path.
 	cmd := exec.Command("/proc/self/fd/3", "server", "--check-config", "--node-id", "n1", "--data", dir, "--peer", "0.0.0.0:7001", "--peers", "n1=127.0.0.1:7001")
-	if cmd.ExtraFiles, cmd.Dir = []*os.File{binary}, "/"; os.Getuid() == 0 {
+	cmd.ExtraFiles, cmd.Dir = []*os.File{binary}, "/"
+	if os.Getuid() == 0 {
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
 	}
 	if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), "user who owns") || strings.Contains(string(out), "--insecure") {

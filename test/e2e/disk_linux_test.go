@@ -69,7 +69,8 @@ func TestDiskFull(t *testing.T) {
 					a = send()
 					switch {
 					case a.Outcome == harness.OK:
-						if taken++; taken > 2000 {
+						taken++
+						if taken > 2000 {
 							t.Fatalf("%d MiB were taken, and %d MiB are free on %s", taken/5, disks[victim.ID].Free()>>20, victim.ID)
 						}
 						return errors.New("still taken")

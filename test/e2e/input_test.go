@@ -160,7 +160,8 @@ func TestRealInput(t *testing.T) {
 		for _, line := range lines {
 			ds := r.got[string(line)]
 			if len(ds) == 0 {
-				if lost++; lost <= 5 {
+				lost++
+				if lost <= 5 {
 					t.Errorf("group %s: lost: %s", r.group, line)
 				}
 				continue

@@ -45,7 +45,8 @@ func (k *keysBench) each(n int, step func() (int, error)) {
 		workers.Go(func() error {
 			for done.Load() < int64(n) {
 				count, err := step()
-				if done.Add(int64(count)); err != nil {
+				done.Add(int64(count))
+				if err != nil {
 					done.Store(int64(n))
 					return err
 				}
@@ -115,7 +116,8 @@ func BenchmarkKeysFair(b *testing.B) {
 			for ds := []*api.Delivery(nil); err == nil && !slices.ContainsFunc(ds, func(d *api.Delivery) bool { return d.ID == id }); {
 				ds, err = k.consume("t", "g")
 			}
-			if took = append(took, time.Since(start)); err != nil {
+			took = append(took, time.Since(start))
+			if err != nil {
 				b.Fatal(err)
 			}
 		}

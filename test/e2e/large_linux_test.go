@@ -105,7 +105,8 @@ func largeMessagesMemory(t *testing.T, args ...string) {
 		if err != nil {
 			return nil, err
 		}
-		if req.ContentLength = length; length > 0 {
+		req.ContentLength = length
+		if length > 0 {
 			req.Header.Set("Content-Type", "application/octet-stream")
 		}
 		if accept != "" {

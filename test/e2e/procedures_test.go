@@ -249,7 +249,8 @@ func joinedAfterRecovery(t *testing.T) *operator {
 		o.startJoining(joining)
 		refused := false
 		harness.Until(t, 30*time.Second, "the join to complete or fail", func() error {
-			if refused = strings.Contains(joining.Process().Log()+survivor.Process().Log(), "refused (cluster)"); refused {
+			refused = strings.Contains(joining.Process().Log()+survivor.Process().Log(), "refused (cluster)")
+			if refused {
 				return nil
 			}
 			for _, n := range o.members {

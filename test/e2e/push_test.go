@@ -1055,7 +1055,8 @@ func TestPushDev(t *testing.T) {
 	got := make(chan string, 64)
 	var last atomic.Pointer[http.Header]
 	app := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if last.Store(&r.Header); strings.HasSuffix(r.URL.Path, "second") {
+		last.Store(&r.Header)
+		if strings.HasSuffix(r.URL.Path, "second") {
 			w.WriteHeader(http.StatusInternalServerError)
 		}
 		got <- r.URL.Path + " " + r.Header.Get("ce-vqsqueuename") + " " + r.Header.Get("ce-vqsconsumergroup")

@@ -214,7 +214,8 @@ func batch(t *testing.T, topic string, pub, rec *harness.Client) {
 		}
 		ids = append(ids, r.MessageID)
 	}
-	if slices.Sort(ids); len(slices.Compact(ids)) != len(bodies) {
+	slices.Sort(ids)
+	if len(slices.Compact(ids)) != len(bodies) {
 		t.Errorf("message ids repeat in %v", ids)
 	}
 	// A bad part fails alone.

@@ -42,7 +42,8 @@ func TestFullDiskRecoversByExpiry(t *testing.T) {
 		}
 		a := cl.Publish(t.Context(), "t", body, map[string]string{"Vqs-Retention-Seconds": retention}).Answer
 		if a.Outcome == harness.OK {
-			if sent++; sent%10 == 1 {
+			sent++
+			if sent%10 == 1 {
 				long++
 			}
 		}

@@ -186,7 +186,8 @@ func TestRegionWhoseLeaderIsCutOffFromTheHome(t *testing.T) {
 	}
 	awaitNeighbour(t, atLeader, "the relocation", func(n wire.Neighbour) bool { return relocated(n) && n.DeferredBytes == 0 })
 	var got []string
-	if drainTopic(t, atHome, "t", func(body []byte) { got = append(got, string(body)) }); !slices.Equal(got, want) {
+	drainTopic(t, atHome, "t", func(body []byte) { got = append(got, string(body)) })
+	if !slices.Equal(got, want) {
 		t.Errorf("the home has %.10q", got)
 	}
 

@@ -129,7 +129,8 @@ func rehearse(t *testing.T, deployment string) {
 	p.await(shell, "finished the recipe")
 	app.want(t, map[string]int{"retried 2": 1, "soon 1": 1, "reminder 1": 1, "poison 1": 1, "poison 2": 1, "tick 1": 7})
 	production.want(t, map[string]int{"retried 1": 1})
-	if t.Log(shell.Log()); !strings.Contains(shell.Log(), "has 1 dead letter") {
+	t.Log(shell.Log())
+	if !strings.Contains(shell.Log(), "has 1 dead letter") {
 		t.Error("doctor does not report the dead letter")
 	}
 }

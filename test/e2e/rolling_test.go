@@ -40,14 +40,16 @@ func TestRollingRestart(t *testing.T) {
 	shown := 0
 	for _, p := range h.Publishes {
 		if p.Outcome == harness.Unknown {
-			if shown++; shown <= 5 {
+			shown++
+			if shown <= 5 {
 				t.Errorf("a publish via %s at %v has an unknown outcome: %s", p.Via, p.Interval, p.What)
 			}
 		}
 	}
 	for _, s := range h.Settles {
 		if s.Outcome == harness.Unknown {
-			if shown++; shown <= 5 {
+			shown++
+			if shown <= 5 {
 				t.Errorf("a settlement via %s at %v has an unknown outcome: %s", s.Via, s.Interval, s.What)
 			}
 		}

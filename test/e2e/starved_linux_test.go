@@ -129,7 +129,8 @@ func TestSmallMemory(t *testing.T) {
 		if a.Outcome != harness.OK || len(ds) == 0 {
 			t.Fatalf("after %d messages: %d more, %v", held, len(ds), a)
 		}
-		if held += len(ds); held%10 != 0 || !harness.Campaign() && held >= 10_000 {
+		held += len(ds)
+		if held%10 != 0 || !harness.Campaign() && held >= 10_000 {
 			break
 		}
 	}

@@ -161,7 +161,8 @@ func TestTokens(t *testing.T) {
 				if a.Outcome == harness.OK && time.Since(begun) >= 500*time.Millisecond {
 					uncounted++
 				}
-				if again = i >= 2 && a.Outcome == harness.OK && uncounted > 0; again {
+				again = i >= 2 && a.Outcome == harness.OK && uncounted > 0
+				if again {
 					uncounted--
 				}
 			}

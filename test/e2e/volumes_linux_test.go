@@ -50,7 +50,8 @@ func startOnVolumes(tb testing.TB, size int64) *volumeCluster {
 }
 
 func (c *volumeCluster) must(err error) {
-	if c.TB.Helper(); err != nil {
+	c.TB.Helper()
+	if err != nil {
 		c.TB.Fatal(err)
 	}
 }
@@ -108,7 +109,8 @@ func timedCallers(tb testing.TB, n *harness.Node, count int, pause time.Duration
 		began := time.Now()
 		ok := call(context.WithoutCancel(ctx), client)
 		mu.Lock()
-		if l.took = append(l.took, time.Since(began)); !ok {
+		l.took = append(l.took, time.Since(began))
+		if !ok {
 			l.failed++
 		}
 		mu.Unlock()
@@ -142,10 +144,12 @@ func watchHealth(tb testing.TB, n *harness.Node) (stop func() health) {
 	var first uint64
 	end := callers(tb, n, 1, func(ctx context.Context, _ *harness.Client) {
 		if s, err := n.Cluster(); err == nil {
-			if h.samples++; h.samples == 1 {
+			h.samples++
+			if h.samples == 1 {
 				first = s.Term
 			}
-			if h.elections = s.Term - first; len(s.InSync) < 3 {
+			h.elections = s.Term - first
+			if len(s.InSync) < 3 {
 				h.degraded++
 			}
 		}

@@ -71,7 +71,8 @@ func testThreeWorkers(t *testing.T, f framework) {
 			return nil
 		})
 	}
-	if slow.read(); slow.events["ran slow10"] == 0 {
+	slow.read()
+	if slow.events["ran slow10"] == 0 {
 		t.Error("the slow worker has stopped")
 	}
 	out, _ := exec.Command(harness.Binary(t), "doctor", "--stuck-after", "1m", "--server", n.URL()).CombinedOutput()

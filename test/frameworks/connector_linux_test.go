@@ -59,7 +59,8 @@ func (p *production) startThroughConnector(frameworks []framework) (all ledgers)
 	}
 	for _, l := range all {
 		harness.Until(p.t, time.Minute, l.name+" to start", func() error {
-			if l.poll(); l.ran == 0 {
+			l.poll()
+			if l.ran == 0 {
 				return errors.New("no job has run")
 			}
 			return nil

@@ -217,7 +217,8 @@ func (d *drivers) add(names ...string) {
 func (d *drivers) read() {
 	for {
 		text, err := d.log.ReadString('\n')
-		if d.partial += text; err != nil {
+		d.partial += text
+		if err != nil {
 			return
 		}
 		switch words := strings.Fields(d.partial); {
@@ -246,7 +247,8 @@ func (d *drivers) await(what string, done func() bool) {
 			if !d.producer.Alive() {
 				d.t.Fatal("the producer has ended")
 			}
-			if finished = done(); finished || len(d.events) > distinct {
+			finished = done()
+			if finished || len(d.events) > distinct {
 				time.Sleep(10 * time.Millisecond) // Leaves the processor to the drivers.
 				return nil
 			}

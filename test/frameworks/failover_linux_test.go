@@ -74,7 +74,8 @@ func startFailover(t *testing.T, ownPort bool, rules ...string) *failover {
 	}
 	f.Cluster = f.network.NewCluster("", o)
 	for _, n := range f.Nodes {
-		if f.sentinels[n.ID] = n.Valkey; ownPort {
+		f.sentinels[n.ID] = n.Valkey
+		if ownPort {
 			f.sentinels[n.ID] = harness.FreeAddr(t)
 		}
 		f.network.Start(n)
@@ -98,7 +99,8 @@ func (f *failover) start(clients []framework, first *harness.Node, workers bool,
 		d.crashing = true
 		_, worker := client.commands(f.t, 1)
 		c := &sentinelClient{drivers: d, name: client.name + suffix, works: workers && worker != nil}
-		if f.clients = append(f.clients, c); c.works {
+		f.clients = append(f.clients, c)
+		if c.works {
 			d.superviseWorkers()
 		}
 	}
@@ -116,7 +118,8 @@ func (f *failover) awaitJobs() (times string) {
 		var waiting []string
 		elapsed := time.Since(start)
 		for _, c := range f.clients {
-			if c.read(); c.works && (c.name == "RQ" || c.name == "django-rq") { // its worker exits on connection errors
+			c.read()
+			if c.works && (c.name == "RQ" || c.name == "django-rq") { // its worker exits on connection errors
 				c.superviseWorkers()
 			}
 			accepted := len(c.added) > 0 && c.events["accepted "+c.added[len(c.added)-1]] > 0
@@ -138,7 +141,8 @@ func (f *failover) awaitJobs() (times string) {
 		}
 		times = ""
 		for _, c := range f.clients {
-			if times += fmt.Sprintf(", %s %.1f", c.name, c.wrote.Seconds()); c.works {
+			times += fmt.Sprintf(", %s %.1f", c.name, c.wrote.Seconds())
+			if c.works {
 				times += fmt.Sprintf(" (%.1f)", c.ran.Seconds())
 			}
 		}

@@ -57,7 +57,8 @@ func reach(t *testing.T, front string, n *harness.Node) (nc net.Conn) {
 	t.Helper()
 	harness.Until(t, 10*time.Second, "a connection to "+n.ID, func() (err error) {
 		var node string
-		if nc, node, err = writeThrough(t, front); node != n.ID {
+		nc, node, err = writeThrough(t, front)
+		if node != n.ID {
 			return errors.Join(err, fmt.Errorf("reached %q", node))
 		}
 		return nil

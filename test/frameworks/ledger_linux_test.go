@@ -144,7 +144,8 @@ func (all ledgers) survive(fault string, inject func()) (failures map[string][]s
 	for i, l := range all {
 		pauses = append(pauses, fmt.Sprintf("%s %.1f", l.name, l.pause.Seconds()))
 		signs := slices.Concat(l.others[printed[i]:], l.jobsRun(l.added[first[i]:], 2))
-		if signs = slices.DeleteFunc(signs, isPoolLog); len(signs) > 0 {
+		signs = slices.DeleteFunc(signs, isPoolLog)
+		if len(signs) > 0 {
 			failures[l.name] = signs
 		}
 	}

@@ -106,7 +106,8 @@ func TestSentinelRepliesAndEventsAreValkeys(t *testing.T) {
 	var events [][]string
 	for _, p := range subscribers {
 		awaitText(t, `"+sdown","slave`, p.Log)
-		if events = append(events, slices.Compact(shapes(p.Log()))); !slices.Equal(events[0], events[len(events)-1]) {
+		events = append(events, slices.Compact(shapes(p.Log())))
+		if !slices.Equal(events[0], events[len(events)-1]) {
 			t.Errorf("events:\n%s\nValkey's:\n%s", p.Log(), subscribers[0].Log())
 		}
 	}

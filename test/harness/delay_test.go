@@ -25,7 +25,8 @@ func TestDelayAffectsOneDirection(t *testing.T) {
 				w.awaitDelays(w.links[i/2], i%2 == 1)
 				got = append(got, time.Since(began).Seconds())
 			}
-			if end(); !slices.Equal(got, want) {
+			end()
+			if !slices.Equal(got, want) {
 				t.Errorf("connection %d: %v, want %v", connection, got, want)
 			}
 		}

@@ -47,7 +47,8 @@ var orders = []order{
 // match returns the length of the longest of dirs that contains a package, or 0.
 func (o order) match(dirs, pkg string) (longest int) {
 	for dir := range strings.FieldsSeq(dirs) {
-		if dir = path.Join(o.root, dir); dir == "." || strings.HasPrefix(pkg+"/", dir+"/") {
+		dir = path.Join(o.root, dir)
+		if dir == "." || strings.HasPrefix(pkg+"/", dir+"/") {
 			longest = max(longest, len(dir))
 		}
 	}

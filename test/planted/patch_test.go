@@ -68,7 +68,8 @@ func inModule(t *testing.T, path string) string {
 }
 
 func check(t *testing.T, err error) {
-	if t.Helper(); err != nil {
+	t.Helper()
+	if err != nil {
 		t.Fatal(err)
 	}
 }

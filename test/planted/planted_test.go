@@ -111,7 +111,8 @@ func (tr *trial) search(suites []suite, limit time.Duration) (by, finding string
 	var until time.Duration
 	for _, s := range suites {
 		for until += time.Duration(s.share * float64(limit)); tr.spent < until; {
-			if finding = s.search(tr, until); finding != "" {
+			finding = s.search(tr, until)
+			if finding != "" {
 				return s.name, finding
 			}
 		}
@@ -132,8 +133,11 @@ func (tr *trial) run(b build, pkg, seed string, args ...string) (output []byte, 
 	log := filepath.Join(tr.out, began.Format("150405-")+filepath.Base(pkg))
 	if b == tr.planted {
 		tr.spent += time.Since(began)
-	} else if log += "-control"; err != nil {
-		tr.Errorf("the clean build fails too (%v): see %s.log", err, log)
+	} else {
+		log += "-control"
+		if err != nil {
+			tr.Errorf("the clean build fails too (%v): see %s.log", err, log)
+		}
 	}
 	check(tr.T, os.WriteFile(log+".log", output, 0o644))
 	return output, err != nil

@@ -170,7 +170,8 @@ func (a *app) undelay(x args) {
 			a.call("PATCH "+path, object{"delaySeconds": 0})
 			m.longest += a.clock.atMost(m.sent) // its retention may count from now
 		} else if o := a.call("DELETE "+path, nil).Outcome; o != harness.No {
-			if m.excuses = append(m.excuses, unowed); o == harness.OK {
+			m.excuses = append(m.excuses, unowed)
+			if o == harness.OK {
 				m.removed = "cancellation"
 			}
 		}

@@ -175,7 +175,8 @@ func (a *app) publish(x args) {
 // asSent adapts the arguments of a publish to the installation.
 func (a *app) asSent(x args) args {
 	sent := args{"deployment": a.deployment}
-	if maps.Copy(sent, x); x.has("delay") {
+	maps.Copy(sent, x)
+	if x.has("delay") {
 		sent["delay"] = fmt.Sprint(a.w.span(x.int("delay")))
 	}
 	return sent
@@ -227,7 +228,8 @@ func (a *app) send(args) {
 func (a *app) traffic(via int) {
 	for i, c := range a.w.cells {
 		a.via = via + i*len(c.nodes)
-		if a.publish(nil); a.messages[len(a.messages)-1].stored() {
+		a.publish(nil)
+		if a.messages[len(a.messages)-1].stored() {
 			a.poll(args{"count": "10", "then": "ack-all"})
 		}
 		if !a.w.disturbed.Load() {
@@ -281,7 +283,8 @@ func (a *app) consume(x args) {
 		if name == "maxDeliveries" && x["group"] == "c" { // its abandoned messages cause notices
 			limit["deadLetterTopic"] = "1"
 		}
-		if a.configureGroup(limit); name == "ordered" || name == "keyConcurrency" {
+		a.configureGroup(limit)
+		if name == "ordered" || name == "keyConcurrency" {
 			backlog["key"] = "k1"
 		}
 	}
@@ -337,7 +340,8 @@ func (a *app) poll(x args) (n int, ok bool) {
 		if r.ID != "" && g.pushed && strings.HasSuffix(d.Receipt, wire.HandedOver) {
 			pin = "" // it took a push's lease over, and any deployment may be behind a subscription's URL
 		}
-		if messages[i] = a.delivered(g, d.Body, pin); messages[i] == nil {
+		messages[i] = a.delivered(g, d.Body, pin)
+		if messages[i] == nil {
 			return 0, true
 		}
 		a.leased(g, messages[i], began, r.Visibility)

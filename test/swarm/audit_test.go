@@ -60,7 +60,8 @@ func (w *world) audit() {
 	}
 	w.checkIntact()
 	for _, c := range w.cells {
-		if w.checks.add("nodes", len(c.nodes)); !w.isGateway() {
+		w.checks.add("nodes", len(c.nodes))
+		if !w.isGateway() {
 			c.EqualHashes()
 		}
 	}
@@ -84,7 +85,8 @@ func (w *world) await(limit time.Duration, check func(*app) (rule string, err er
 	var results sync.Map // of *app to its violation, or to nil once it has passed
 	attempts := 0
 	poll(limit, func() error {
-		if attempts++; attempts%3 == 0 {
+		attempts++
+		if attempts%3 == 0 {
 			w.moveClock(int(lease.Seconds()) + 1)
 		}
 		var failed atomic.Bool
@@ -140,7 +142,8 @@ func (a *app) liftLimits() (rule string, err error) {
 // probe checks that a topic takes a message in all zones, as doctor has promised by passing.
 func (a *app) probe() (rule string, err error) {
 	a.applies("doctor", true)
-	if a.publish(args{"durability": "all"}); !a.messages[len(a.messages)-1].stored() {
+	a.publish(args{"durability": "all"})
+	if !a.messages[len(a.messages)-1].stored() {
 		return "doctor", errors.New("it passes, and the topic takes no message")
 	}
 	return "", nil
@@ -234,7 +237,8 @@ func (a *app) auditTicks() (rule string, err error) {
 		ticks, _ := a.client().Receive(a.w.Context(), r)
 		for _, tick := range ticks {
 			due := tick.Header.Get("Tercet-Schedule-Due")
-			if a.applies("tick", true); ids[due] != "" && ids[due] != tick.ID {
+			a.applies("tick", true)
+			if ids[due] != "" && ids[due] != tick.ID {
 				return "tick", fmt.Errorf("two messages for %s", due)
 			}
 			ids[due] = tick.ID

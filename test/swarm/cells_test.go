@@ -129,7 +129,8 @@ func (a *app) route(x args) {
 		defer work()
 	}
 	for to := range strings.SplitSeq(x["to"], ",") {
-		if a.routes[to] = true; to == "all" {
+		a.routes[to] = true
+		if to == "all" {
 			a.call("POST "+a.path()+"/spread", nil)
 		} else {
 			a.call("POST "+a.path()+"/move", object{"cell": args{"to": to}.int("to")})

@@ -150,7 +150,8 @@ func TestEachRuleNoticesABrokenInstallation(t *testing.T) {
 			r := &verdict{TB: t}
 			r.judge(func() {
 				newWorld(r, scenario{shape: "one", steps: []step{{"publish", args{"topic": s.rule}}}}).eachApp(func(a *app) {
-					if s.check(a); r.Failed() {
+					s.check(a)
+					if r.Failed() {
 						t.Error("before the damage")
 					}
 					s.damage(a, foreign)
@@ -159,7 +160,8 @@ func TestEachRuleNoticesABrokenInstallation(t *testing.T) {
 					}
 				})
 			})
-			if t.Log(r.violations); len(r.violations) != 1 || r.violations[0].rule != s.rule {
+			t.Log(r.violations)
+			if len(r.violations) != 1 || r.violations[0].rule != s.rule {
 				t.Errorf("want only the violation %q", s.rule)
 			}
 		})
@@ -169,7 +171,8 @@ func TestEachRuleNoticesABrokenInstallation(t *testing.T) {
 func TestEachRuleNoticesItsViolation(t *testing.T) {
 	r := &verdict{TB: t}
 	t.Cleanup(func() {
-		if r.cleanUp(); r.Failed() {
+		r.cleanUp()
+		if r.Failed() {
 			t.Error(r.violations)
 		}
 	})
@@ -218,7 +221,8 @@ func (c control) play(t *testing.T, a *app, want string) {
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		var found []violation
-		if a.via++; c.audit != nil {
+		a.via++
+		if c.audit != nil {
 			if rule, err := c.audit(a); err != nil {
 				found = append(found, violation{rule, a.topic, err.Error()})
 			}
@@ -236,7 +240,8 @@ func TestPendingSettingBindsOnlyAfterAHeal(t *testing.T) {
 	m.config.set("depthMax", 5, harness.OK)
 	m.config.set("depthMax", 2, pending)
 	before := m.config.limit("depthMax")
-	if m.healed(); before != 5 || m.config.limit("depthMax") != 2 {
+	m.healed()
+	if before != 5 || m.config.limit("depthMax") != 2 {
 		t.Errorf("the limit is %d and then %d, want 5 and then 2", before, m.config.limit("depthMax"))
 	}
 }

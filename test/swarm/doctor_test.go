@@ -72,7 +72,8 @@ func (w *world) auditDoctor() {
 	var wanted []string
 	lossy := false
 	for _, a := range w.apps {
-		if lossy = lossy || a.lossy; a.failing {
+		lossy = lossy || a.lossy
+		if a.failing {
 			wanted = append(wanted, strconv.Quote(a.topic+"-full"))
 		}
 	}

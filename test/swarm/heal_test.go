@@ -61,7 +61,8 @@ func (w *world) heal(args) {
 	for _, c := range w.cells {
 		c.out.Store(false)
 		for _, n := range c.nodes {
-			if n.restarts = 0; !n.Alive() {
+			n.restarts = 0
+			if !n.Alive() {
 				w.restart(n)
 			}
 		}
@@ -183,7 +184,8 @@ func (w *world) catchUp(c *cell) {
 			}
 			applied = append(applied, status.AppliedIndex)
 		}
-		if target = cmp.Or(target, slices.Max(applied)); slices.Min(applied) < target {
+		target = cmp.Or(target, slices.Max(applied))
+		if slices.Min(applied) < target {
 			return fmt.Errorf("the nodes have applied %v, want %d", applied, target)
 		}
 		return nil

@@ -74,7 +74,8 @@ func (a *app) withKey(x args, write func(k *key, lines []line)) {
 			return
 		}
 		k.doubt()
-		if write(k, lines); k.known {
+		write(k, lines)
+		if k.known {
 			a.reread(k, lines[0])
 		}
 	})

@@ -22,7 +22,8 @@ func (a *app) scan(x args) {
 			}
 			cursor = replies[0].Items[0].Text
 			for _, name := range replies[0].Items[1].Items {
-				if found = append(found, name.Text); !matches(name.Text) {
+				found = append(found, name.Text)
+				if !matches(name.Text) {
 					a.violate("key", "SCAN MATCH %q returns %s", pattern, name.Text)
 					return
 				}
@@ -50,7 +51,8 @@ func (a *app) cache(x args) {
 		if !slices.ContainsFunc(replies, func(r resptest.Reply) bool { return r.Text == "OK" }) {
 			return
 		}
-		if k.confirm(next); a.applies("stale", len(replies) == 2) && replies[1].Text == "PONG" {
+		k.confirm(next)
+		if a.applies("stale", len(replies) == 2) && replies[1].Text == "PONG" {
 			a.violate("stale", "%s has not invalidated %s after the client's own write", l.node, k.name)
 		}
 	})

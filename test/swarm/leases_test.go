@@ -94,7 +94,8 @@ type failedPush struct {
 // After an election the lease must expire instead, and only a single node never has one.
 func (a *app) awaitRelease(limit time.Duration) {
 	p := a.failedPush
-	if a.failedPush = nil; p == nil || shapes[a.w.shape].nodes > 1 || p.group.restarted || !p.message.stored() {
+	a.failedPush = nil
+	if p == nil || shapes[a.w.shape].nodes > 1 || p.group.restarted || !p.message.stored() {
 		return
 	}
 	var err error

@@ -222,7 +222,8 @@ func (t *model) removeAll(a harness.Answer, by, excuse string) {
 // mayLose lets all groups miss the messages so far.
 func (t *model) mayLose(excuse string) {
 	for _, m := range t.messages {
-		if m.excuses = append(m.excuses, excuse); m.unordered {
+		m.excuses = append(m.excuses, excuse)
+		if m.unordered {
 			m.excuses = append(m.excuses, unowed) // it may not have reached the groups
 		}
 	}
@@ -282,11 +283,13 @@ var perhaps = harness.Answer{Outcome: harness.Unknown, Status: http.StatusIntern
 
 // healed records that no request is still running, and that no cell is pending.
 func (t *model) healed() {
-	if t.config.converge(); t.unanswered { // a deletion may have run at any time until now
+	t.config.converge()
+	if t.unanswered { // a deletion may have run at any time until now
 		t.config.reset(harness.Unknown)
 	}
 	for _, g := range t.groups {
-		if g.config.converge(); t.unanswered {
+		g.config.converge()
+		if t.unanswered {
 			t.deleted(g, perhaps)
 		}
 		if t.lagging {
@@ -300,7 +303,8 @@ func (t *model) healed() {
 // rewindMessages records that a cell may have returned to a time when it had only the first messages.
 func (t *model) rewindMessages(kept int) {
 	for _, m := range t.messages {
-		if m.removed, m.longest = "", forever; m.number >= kept {
+		m.removed, m.longest = "", forever
+		if m.number >= kept {
 			m.excuses = append(m.excuses, unowed)
 		}
 		for _, g := range t.groups {

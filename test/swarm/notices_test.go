@@ -74,7 +74,8 @@ func (a *app) countNotices(g *group) map[string]int {
 				counts[fmt.Sprint(n.MessageID, n.Deliveries, n.Reason)]++
 			}
 		}
-		if from = page.Next; from == 0 {
+		from = page.Next
+		if from == 0 {
 			return counts
 		}
 	}

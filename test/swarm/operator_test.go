@@ -64,7 +64,8 @@ func (w *world) relocate() {
 	const outbox = "/v1/topics/tercet:deferred:iad1/groups/relocation"
 	w.awaitHealth(func() error {
 		var g wire.Group
-		if decode(w.call(n.client, "GET "+outbox+"?rates=false", nil), &g); g.Parked > 0 {
+		decode(w.call(n.client, "GET "+outbox+"?rates=false", nil), &g)
+		if g.Parked > 0 {
 			w.call(n.client, "POST "+outbox+"/parked/redrive", object{"all": true})
 		}
 		if g.Depth > 0 {

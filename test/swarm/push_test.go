@@ -60,7 +60,8 @@ func subscriptionSettings(x args) args {
 
 func (a *app) subscribe(x args) {
 	e, fields := a.newEndpoint(subscriptionSettings(x))
-	if e.live = a.call("POST /v1/subscriptions", fields).Outcome == harness.OK; e.live && x.has("every") {
+	e.live = a.call("POST /v1/subscriptions", fields).Outcome == harness.OK
+	if e.live && x.has("every") {
 		a.publish(args{"count": x["every"], "deployment": e.deployment}) // so that the handler both fails and succeeds
 	}
 }
@@ -219,7 +220,8 @@ func (w *world) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	var results []object
 	reply := e.reply
 	for _, p := range pushes {
-		if p.batched = batched; a.handle(e, p) {
+		p.batched = batched
+		if a.handle(e, p) {
 			results, reply = append(results, object{"id": p.ID, "status": "ack"}), "ack"
 		} else if e.reply == "ack" || e.reply == "postpone" { // the other handlers give no result for a failure
 			results = append(results, object{"id": p.ID, "status": "retry", "retryAfterSeconds": postponement})
@@ -267,7 +269,8 @@ func (a *app) handle(e *endpoint, p push) bool {
 		return false
 	}
 	if e.reply != "ack" && m.number%e.failsEvery == 0 && !a.auditing && e.pushes <= failuresMax && g.fate(m).deliveries <= failuresOfMessageMax {
-		if a.attempted(g, m); p.Count == 1 && releases {
+		a.attempted(g, m)
+		if p.Count == 1 && releases {
 			a.failedPush = &failedPush{g, m}
 		}
 		return false

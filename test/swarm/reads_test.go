@@ -152,11 +152,13 @@ func (a *app) pipeline(x args) {
 		channel := fmt.Sprint(key, ":", a.clock.now().real)
 		name, repeats := "", 0
 		for range count(x) {
-			if repeats--; repeats < 0 {
+			repeats--
+			if repeats < 0 {
 				name, repeats = pick(rng, strings.Split(x["mix"], ",")), rng.IntN(max(1, x.int("repeat")))
 			}
 			commands = append(commands, now.command(name, key, channel))
-			if wanted = append(wanted, now); name == "EVAL" || name == "PUBLISH" {
+			wanted = append(wanted, now)
+			if name == "EVAL" || name == "PUBLISH" {
 				announced++
 			}
 		}
@@ -180,7 +182,8 @@ func (a *app) pipeline(x args) {
 				break
 			}
 		}
-		if listening.Wait(); disorder != nil && len(replies) == len(commands) {
+		listening.Wait()
+		if disorder != nil && len(replies) == len(commands) {
 			a.violate("pipeline", "%v; %s got %.12s", disorder, lines[0].node, commands)
 		}
 	})

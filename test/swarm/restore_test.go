@@ -31,7 +31,8 @@ func (w *world) rewind(c *cell, to mark) {
 			return
 		}
 		a.forgetPushRates()
-		if a.rewindMessages(to[a].messages); id > 0 {
+		a.rewindMessages(to[a].messages)
+		if id > 0 {
 			return
 		}
 		a.rewindSettings()

@@ -76,7 +76,8 @@ func (a *app) deploy(x args) {
 		}
 		own["group"] = name
 		e, fields := a.newEndpoint(own)
-		if e.applied = true; x.has("vercel") {
+		e.applied = true
+		if x.has("vercel") {
 			lists["vercel"] = append(lists["vercel"], a.writeProject(filepath.Join(dir, name), fields, at["trigger"]))
 		} else {
 			lists["subscriptions"] = append(lists["subscriptions"], fields)
@@ -101,7 +102,8 @@ func (a *app) deploy(x args) {
 	}
 	for _, e := range a.endpoints[first:] {
 		e.group.configure(groupNumbers, o)
-		if e.live = o != harness.Unknown && !contested; e.live && o == harness.OK {
+		e.live = o != harness.Unknown && !contested
+		if e.live && o == harness.OK {
 			a.inspectSubscription(e, own)
 		}
 		if x.has("redrive") {
@@ -191,7 +193,8 @@ func (a *app) apply(dir string, lists map[string][]object, x args) harness.Outco
 		return harness.OK
 	}
 	a.lagging = true
-	if a.w.disturbed.Store(true); err == nil {
+	a.w.disturbed.Store(true)
+	if err == nil {
 		return pending
 	}
 	return harness.Unknown
@@ -207,7 +210,8 @@ func (a *app) inspectSubscription(e *endpoint, given args) {
 			continue
 		}
 		for name, want := range fields {
-			if a.applies("setting", true); !sameJSON(shown[name], want) {
+			a.applies("setting", true)
+			if !sameJSON(shown[name], want) {
 				a.violate("setting", "the subscription of group %s shows %s %v, want %v", e.group.name, name, shown[name], want)
 			}
 		}

@@ -83,7 +83,8 @@ func (t *model) identify(reader string, body []byte) *message {
 			m = t.messages[n]
 		}
 	}
-	if t.applies("corrupt", true); m == nil || !bytes.Equal(body, t.body(m)) {
+	t.applies("corrupt", true)
+	if m == nil || !bytes.Equal(body, t.body(m)) {
 		t.violate("corrupt", "%s got %d bytes that were not published: %.60q", reader, len(body), body)
 		return nil
 	}
@@ -123,7 +124,8 @@ func (t *model) leased(g *group, m *message, began instant, lease time.Duration)
 	for _, other := range t.messages {
 		o, sameKey := g.fate(other), m.key != "" && other.key == m.key
 		if t.clock.atMost(o.leased) < o.lease && !t.mayHaveExpired(other) {
-			if inFlight++; sameKey {
+			inFlight++
+			if sameKey {
 				ofKey++
 			}
 		}
@@ -169,7 +171,8 @@ func (t *model) balance(g *group, shown *wire.Group) (rule string, err error) {
 			unacknowledged++
 		}
 		r := t.reasons(g, m)
-		if t.applies("lost", m.outcome == harness.OK && len(r) == 0); t.owes(g, m) {
+		t.applies("lost", m.outcome == harness.OK && len(r) == 0)
+		if t.owes(g, m) {
 			missing[fmt.Sprint(r)], reasonsOf[fmt.Sprint(r)] = append(missing[fmt.Sprint(r)], m.number), r
 		}
 	}
@@ -195,11 +198,13 @@ func (t *model) balance(g *group, shown *wire.Group) (rule string, err error) {
 		}
 		var counted uint64
 		for _, reason := range reasonsOf[set] {
-			if counted += lost[reason]; reason == "expired" && g.late {
+			counted += lost[reason]
+			if reason == "expired" && g.late {
 				counted += lost["possibly_expired"]
 			}
 		}
-		if t.applies("unreported", true); counted < uint64(len(numbers)) {
+		t.applies("unreported", true)
+		if counted < uint64(len(numbers)) {
 			return "unreported", fmt.Errorf("group %s lost the messages %v for one of %s, and reports %v", g.name, numbers, set, lost)
 		}
 	}

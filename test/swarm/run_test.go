@@ -60,7 +60,8 @@ func (r *verdict) Logf(format string, args ...any) {
 	line := fmt.Sprintln(time.Now().Format("15:04:05.000"), fmt.Sprintf(format, args...))
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.trace.WriteString(line); *trace {
+	r.trace.WriteString(line)
+	if *trace {
 		fmt.Print(line)
 	}
 }
@@ -72,7 +73,8 @@ func run(t *testing.T, s scenario, end time.Time) *verdict {
 	r.judge(func() {
 		w := newWorld(r, s)
 		w.play(s.steps, end)
-		if w.heal(nil); !halted.Load() {
+		w.heal(nil)
+		if !halted.Load() {
 			w.audit()
 		}
 	})
@@ -127,7 +129,8 @@ func (w *world) play(steps []step, end time.Time) {
 			}
 			w.Logf("%v", s)
 			action.world(w, s.args)
-			if running.Wait(); int(stalls.Load()) > len(w.apps) {
+			running.Wait()
+			if int(stalls.Load()) > len(w.apps) {
 				w.heal(nil)
 			}
 			if !w.disturbed.Load() {

@@ -65,7 +65,8 @@ func (s step) String() string {
 
 func (s scenario) String() string {
 	var b strings.Builder
-	if fmt.Fprint(&b, "shape ", s.shape); s.pauses != "" {
+	fmt.Fprint(&b, "shape ", s.shape)
+	if s.pauses != "" {
 		fmt.Fprint(&b, " pauses=", s.pauses)
 	}
 	fmt.Fprintln(&b)

@@ -64,7 +64,8 @@ func TestSwarm(t *testing.T) {
 		c.end = time.Now().Add(time.Duration(*minutes * float64(time.Minute)))
 	}
 	for seed := harness.Seed(t); ; seed++ {
-		if c.start(seed, allowed[seed%uint64(len(allowed))]); time.Now().After(c.end) || halted.Load() {
+		c.start(seed, allowed[seed%uint64(len(allowed))])
+		if time.Now().After(c.end) || halted.Load() {
 			return
 		}
 	}
@@ -219,7 +220,8 @@ func TestReplay(t *testing.T) {
 			t.Log(&r.checks)
 			saveTrace(t, filepath.Base(t.Name()), r)
 			for _, v := range r.violations {
-				if t.Error(v); *outDir != "" {
+				t.Error(v)
+				if *outDir != "" {
 					short, v := shrinkViolation(t, s, v)
 					t.Log(save(t, v.rule+"-"+filepath.Base(file), short, v))
 				}

@@ -64,7 +64,8 @@ func (s session) do(in string, commands ...[]string) (last valkey.ValkeyMessage,
 	for _, result := range results {
 		s.a.applies("valkey", result.NonValkeyError() == nil)
 		var err error
-		if last, err = result.ToMessage(); last.IsArray() {
+		last, err = result.ToMessage()
+		if last.IsArray() {
 			items, _ := last.ToArray()
 			for _, item := range items {
 				err = cmp.Or(err, item.Error())
@@ -134,7 +135,8 @@ func (a *app) readGroup(g *group, from string, count int) {
 				o = harness.Unknown
 				g.unseen++
 			}
-			if a.acknowledged(g, m, o); o != harness.OK {
+			a.acknowledged(g, m, o)
+			if o != harness.OK {
 				return
 			}
 		}

@@ -87,7 +87,8 @@ func TestReleasedCleanupContinues(t *testing.T) {
 			t.Fatal(err)
 		}
 		a, err := e.Query(proto.Query{Kind: proto.QueryGroup, Topic: "retried", Group: "g"})
-		if e.Close(); err != nil || a.Groups[0].Unsettled == 0 || a.Groups[0].Unsettled >= storedRetries {
+		e.Close()
+		if err != nil || a.Groups[0].Unsettled == 0 || a.Groups[0].Unsettled >= storedRetries {
 			t.Fatalf("the backup is not from the middle of the cleanup: %+v, %v", a.Groups, err)
 		}
 		n.StartWith()

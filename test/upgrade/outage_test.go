@@ -78,7 +78,8 @@ type outageRun struct {
 
 func (r *outageRun) run(t *testing.T, shape string, stored bool) {
 	r.t, r.stored, r.upstream = t, stored, strings.HasSuffix(shape, "upstream")
-	if r.args = []string{"--wal-segment-size", "8MiB"}; r.upstream {
+	r.args = []string{"--wal-segment-size", "8MiB"}
+	if r.upstream {
 		r.args = append(r.args, "--upstream", redistest.Start(t).Addr(), "--upstream-except", "jobs:*")
 	}
 	if strings.HasPrefix(shape, "cells") {

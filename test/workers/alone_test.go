@@ -15,7 +15,8 @@ func (r *rig) expireLeases(n int) {
 	response, err := r.admin.Receive(r.Context(), r.topic, group, api.ReceiveOptions{Max: n, Visibility: time.Second, Wait: patience})
 	r.must(err)
 	messages, err := response.All()
-	if r.must(err); len(messages) != n {
+	r.must(err)
+	if len(messages) != n {
 		r.Fatalf("received %d messages, want %d", len(messages), n)
 	}
 	for _, m := range messages {
@@ -28,7 +29,8 @@ func (r *rig) expectAlone(orphans int) *call {
 	r.Helper()
 	c := r.next()
 	g, err := r.admin.Group(r.Context(), r.topic, group)
-	if r.must(err); g.Inflight != 1+orphans {
+	r.must(err)
+	if g.Inflight != 1+orphans {
 		r.Fatalf("delivery %d of message %d runs while %d messages are leased", c.count, c.number(), g.Inflight)
 	}
 	return c

@@ -51,7 +51,8 @@ func (f *faults) endure(r *rig, joined func()) {
 	})
 	start := func() *harness.Process {
 		worker := r.startWorker(settings{concurrency: 8, leaseSeconds: 6})
-		if r.awaitProgress(l, "the start of a worker"); r.Failed() {
+		r.awaitProgress(l, "the start of a worker")
+		if r.Failed() {
 			r.FailNow()
 		}
 		return worker

@@ -23,7 +23,8 @@ func longHandler(r *rig) {
 		if q.op == opRenew && !dropped.Swap(true) {
 			q.disconnect()
 		}
-		if q.forward(); q.op == opRenew {
+		q.forward()
+		if q.op == opRenew {
 			renewals <- time.Now()
 		}
 	})

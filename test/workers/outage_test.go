@@ -57,7 +57,8 @@ var outageLine = regexp.MustCompile(`(?i)\b(404|400|429|502|503)\b|refused`)
 func (r *rig) breakFirstNode(broken func(*request)) {
 	var first atomic.Int32
 	r.intercept(func(q *request) {
-		if first.CompareAndSwap(0, int32(q.node)); first.Load() == int32(q.node) {
+		first.CompareAndSwap(0, int32(q.node))
+		if first.Load() == int32(q.node) {
 			broken(q)
 		} else {
 			q.forward()

@@ -44,8 +44,11 @@ func TestRestartBehindHAProxy(t *testing.T) {
 			response, err := client.Do(request)
 			if err != nil {
 				t.Error(err)
-			} else if response.Body.Close(); response.StatusCode != http.StatusCreated {
-				t.Error(response.Status)
+			} else {
+				response.Body.Close()
+				if response.StatusCode != http.StatusCreated {
+					t.Error(response.Status)
+				}
 			}
 		})
 		begun.Wait()
@@ -65,7 +68,8 @@ func TestPushHelperLeavesADeadConnection(t *testing.T) {
 	var first sync.Once
 	var dead string
 	front := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if first.Do(func() { dead = r.RemoteAddr }); r.RemoteAddr != dead {
+		first.Do(func() { dead = r.RemoteAddr })
+		if r.RemoteAddr != dead {
 			proxy.ServeHTTP(w, r)
 			return
 		}

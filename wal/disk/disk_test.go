@@ -212,7 +212,8 @@ func TestAllocateReservesSpace(t *testing.T) {
 	}
 	must(t, errors.Join(err, f.Sync()))
 	var st syscall.Stat_t
-	if must(t, syscall.Stat(name, &st)); st.Size != size || st.Blocks*512 < size {
+	must(t, syscall.Stat(name, &st))
+	if st.Size != size || st.Blocks*512 < size {
 		t.Errorf("%d bytes in %d sectors, want %d bytes", st.Size, st.Blocks, size)
 	}
 }

@@ -561,7 +561,8 @@ func (b *Bridge) refreshSource(ctx context.Context, drained bool) error {
 		b.Trimmed += trimmed
 		b.log.Warn("the source trimmed entries before they were copied: the copy lacks them", "entries", trimmed, "up to", s.first)
 	}
-	if b.Passed = passed; b.Place != "0-0" {
+	b.Passed = passed
+	if b.Place != "0-0" {
 		b.Deleted = s.deleted
 	}
 	return nil
@@ -738,7 +739,8 @@ func (r *reader) next(ctx context.Context) ([]entry, error) {
 	n, size := 0, 0
 	for {
 		for ; n < len(r.rest); n++ {
-			if size += r.rest[n].bytes(); n > 0 && (n == r.b.o.BatchEntries || size > r.b.o.BatchBytes) {
+			size += r.rest[n].bytes()
+			if n > 0 && (n == r.b.o.BatchEntries || size > r.b.o.BatchBytes) {
 				return r.cut(n), nil
 			}
 		}
@@ -754,7 +756,8 @@ func (r *reader) next(ctx context.Context) ([]entry, error) {
 				return nil, ctx.Err()
 			}
 			r.err, r.behind = x.err, !x.all
-			if r.rest = append(r.rest, x.entries...); x.all && len(r.rest) == 0 {
+			r.rest = append(r.rest, x.entries...)
+			if x.all && len(r.rest) == 0 {
 				return nil, nil
 			}
 		case <-ctx.Done():

@@ -645,7 +645,8 @@ func TestLateTransactionOfPredecessor(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer b.Close()
-			if fill(t, from.Client(), "orders", 10, entries); entries > 0 {
+			fill(t, from.Client(), "orders", 10, entries)
+			if entries > 0 {
 				err = killed.Run(t.Context(), false)
 			} else {
 				_, err = killed.transact(t.Context(), killed.record, func(valkey.Client) []valkey.Completed { return nil })

@@ -382,7 +382,8 @@ func (c *Client) Closed() {
 	pause.Point("held pop: close")
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.closed = true; c.timer != nil {
+	c.closed = true
+	if c.timer != nil {
 		c.timer.Stop()
 	}
 	if c.resetAfterAck && c.resets.Load() {
@@ -404,7 +405,8 @@ func leading(pops []*Pop, holds func(*Pop) bool) (n int) {
 
 // dropLeading removes n pops in time proportional to n, and reuses an emptied slice.
 func dropLeading(pops []*Pop, n int) []*Pop {
-	if clear(pops[:n]); n == len(pops) {
+	clear(pops[:n])
+	if n == len(pops) {
 		return pops[:0]
 	}
 	return pops[n:]

@@ -182,7 +182,8 @@ func (h *Holder) confirm(t kv.Ticket) {
 	h.unconfirmed.Add(-1)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.confirmed[t.Slot] = (confirmation{t.Sequence, time.Now()}); len(h.confirmed) == 1 {
+	h.confirmed[t.Slot] = (confirmation{t.Sequence, time.Now()})
+	if len(h.confirmed) == 1 {
 		syncutil.Signal(h.confirmDue)
 	}
 }

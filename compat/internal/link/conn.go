@@ -119,7 +119,8 @@ func (l *Conn) Emitting(w *resp.Buffer) {
 	case len(l.reads) > 0:
 		for reply := range Replies(w.B) {
 			l.Unlogged(l.reads[0], reply)
-			if l.reads = l.reads[1:]; len(l.reads) == 0 {
+			l.reads = l.reads[1:]
+			if len(l.reads) == 0 {
 				break
 			}
 		}

@@ -93,7 +93,8 @@ func (b *Bus) Remove(c Client, kind int, name string) {
 
 func (b *Bus) removeLocked(c Client, kind int, name string) {
 	set := b.subs[kind][name]
-	if delete(set, c); len(set) == 0 {
+	delete(set, c)
+	if len(set) == 0 {
 		delete(b.subs[kind], name)
 	}
 }

@@ -82,7 +82,8 @@ func (f *Feed) confirm(r round) {
 		for _, receipt := range t.Receipts {
 			request, last = codec.AppendVarint(request, int64(receipt-last)), receipt
 		}
-		if clear(t.Counts); t.Large {
+		clear(t.Counts)
+		if t.Large {
 			patience = partTimeout
 		}
 	}

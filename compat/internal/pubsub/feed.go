@@ -131,7 +131,8 @@ func (f *Feed) advance(counts []int) (next feedEntry, more bool) {
 	f.backlog = feedSize{f.backlog.published - f.queue[0].published, f.backlog.events - f.queue[0].events}
 	f.queue[0] = feedEntry{}
 	f.advanced.Broadcast()
-	if f.queue = f.queue[1:]; len(f.queue) == 0 {
+	f.queue = f.queue[1:]
+	if len(f.queue) == 0 {
 		return next, false
 	}
 	return f.queue[0], true
@@ -141,7 +142,8 @@ func (f *Feed) advance(counts []int) (next feedEntry, more bool) {
 func (f *Feed) serveConfirm(request []byte) (response []byte) {
 	in := codec.Reader{Rest: request}
 	index := in.Uvarint()
-	if f.log.NoteCommitted(index); f.relay.bus.occupied.Load() {
+	f.log.NoteCommitted(index)
+	if f.relay.bus.occupied.Load() {
 		f.log.AwaitApplied(index)
 	}
 	f.mu.Lock()

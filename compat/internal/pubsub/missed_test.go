@@ -33,10 +33,12 @@ func TestCausesOfAMiss(t *testing.T) {
 	} {
 		for _, subscribed := range []bool{true, false} {
 			r, missed := subscribedRelay(), false
-			if r.Missed = func(string) { missed = true }; !subscribed {
+			r.Missed = func(string) { missed = true }
+			if !subscribed {
 				r.bus = NewBus()
 			}
-			if c.happen(NewFeed(r, missingLog{}, func(int) {})); missed != (subscribed || c.always) {
+			c.happen(NewFeed(r, missingLog{}, func(int) {}))
+			if missed != (subscribed || c.always) {
 				t.Errorf("%s, subscribed %t: missed is %t", cause, subscribed, missed)
 			}
 		}

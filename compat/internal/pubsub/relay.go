@@ -207,7 +207,8 @@ func (r *Relay) addPart(id uint64, shard bool, channel string, in *codec.Reader)
 	a := r.arriving[id]
 	if a == nil && offset == 0 {
 		a = &arrival{channel: channel, expiry: time.AfterFunc(3*partTimeout, func() { r.forget(id) })}
-		if r.arriving[id] = a; wanted {
+		r.arriving[id] = a
+		if wanted {
 			a.message = make([]byte, 0, size)
 			r.account.Charge(int64(size))
 		}
@@ -216,10 +217,12 @@ func (r *Relay) addPart(id uint64, shard bool, channel string, in *codec.Reader)
 		return nil, true
 	}
 	a.expiry.Reset(3 * partTimeout)
-	if a.received += len(in.Rest); a.message == nil {
+	a.received += len(in.Rest)
+	if a.message == nil {
 		return nil, lost
 	}
-	if a.message = append(a.message, in.Rest...); len(a.message) < cap(a.message) {
+	a.message = append(a.message, in.Rest...)
+	if len(a.message) < cap(a.message) {
 		return nil, false
 	}
 	return a, false
@@ -239,7 +242,8 @@ func (r *Relay) forget(id uint64) {
 func (r *Relay) Retain(message []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.readers[&message[0]]++; r.readers[&message[0]] == 1 {
+	r.readers[&message[0]]++
+	if r.readers[&message[0]] == 1 {
 		r.account.Charge(int64(len(message)))
 		r.account.AddUnread(int64(len(message)))
 	}
@@ -249,7 +253,8 @@ func (r *Relay) Retain(message []byte) {
 func (r *Relay) Release(message []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.readers[&message[0]]--; r.readers[&message[0]] == 0 {
+	r.readers[&message[0]]--
+	if r.readers[&message[0]] == 0 {
 		delete(r.readers, &message[0])
 		r.account.AddUnread(-int64(len(message)))
 		r.account.Release(int64(len(message)))

@@ -138,11 +138,13 @@ func (t *Table) Replied(command uint64) (keys []string, all bool) {
 		if p.changed && t.forget(u.key) {
 			keys = append(keys, u.key)
 		}
-		if t.pins[u.key] = (pin{p.count - 1, p.changed}); p.count == 1 {
+		t.pins[u.key] = (pin{p.count - 1, p.changed})
+		if p.count == 1 {
 			delete(t.pins, u.key)
 		}
 	}
-	if t.uses = t.uses[len(ended):]; len(t.uses) == 0 {
+	t.uses = t.uses[len(ended):]
+	if len(t.uses) == 0 {
 		t.uses, t.pins = nil, nil
 	}
 	if all {

@@ -22,7 +22,8 @@ func TestCacheIsNeverStale(t *testing.T) {
 		var commands []command
 		stored, cache, ran, replied := map[string]int{}, map[string]int{}, 0, 0
 		write := func(key string) {
-			if stored[key]++; r.IntN(50) == 0 && table.ChangedAll() {
+			stored[key]++
+			if r.IntN(50) == 0 && table.ChangedAll() {
 				clear(cache)
 			} else if table.Changed(key) {
 				delete(cache, key)
@@ -37,12 +38,14 @@ func TestCacheIsNeverStale(t *testing.T) {
 				table.Use(uint64(len(commands)), key, commands[len(commands)-1].access)
 			case n < 6 && ran < len(commands):
 				c := &commands[ran]
-				if c.saw, ran = stored[c.key], ran+1; c.access == Write {
+				c.saw, ran = stored[c.key], ran+1
+				if c.access == Write {
 					write(c.key)
 				}
 			case replied < ran:
 				c := commands[replied]
-				if replied++; c.access != Write {
+				replied++
+				if c.access != Write {
 					cache[c.key] = c.saw
 				}
 				keys, _ := table.Replied(uint64(replied))
@@ -54,7 +57,8 @@ func TestCacheIsNeverStale(t *testing.T) {
 				}
 			}
 			for key, value := range cache {
-				if hits++; value != stored[key] && !slices.ContainsFunc(commands[replied:], func(c command) bool { return c.key == key }) {
+				hits++
+				if value != stored[key] && !slices.ContainsFunc(commands[replied:], func(c command) bool { return c.key == key }) {
 					t.Fatalf("key %s is stale", key)
 				}
 			}

@@ -163,7 +163,8 @@ func GatherCopies(gs *group.Set, batch lsm.Batch) (work CopyWork, err error) {
 		if w.topic.MissingCopies(w.word, w.mask) != 0 {
 			work.Missing = append(work.Missing, w)
 		}
-		if w.mask = gs.Topics.ReleaseCopies(w.topic, w.word, w.mask); w.mask != 0 {
+		w.mask = gs.Topics.ReleaseCopies(w.topic, w.word, w.mask)
+		if w.mask != 0 {
 			work.obsolete = append(work.obsolete, w)
 		}
 	}
@@ -209,7 +210,8 @@ func loadItems(ts *topic.Set, items []keptItem, h *Horizon) (loaded []keptItem, 
 			}
 		}
 		for i, k := range items[:n] {
-			if k.d = ds[i]; k.d.Body != nil || !h.blocks[k.block()] && fetchCopy(ts.Store.Config.Peers, &k.d) {
+			k.d = ds[i]
+			if k.d.Body != nil || !h.blocks[k.block()] && fetchCopy(ts.Store.Config.Peers, &k.d) {
 				loaded = append(loaded, k)
 			} else {
 				h.hold(&k)
@@ -256,7 +258,8 @@ func writeCopies(ts *topic.Set, missing []keptItem, indexed bool, h *Horizon) er
 			if ts.ByInc[k.topic.Inc] != k.topic {
 				continue
 			}
-			if ts.NoteCopy(k.topic, k.d.Receipt.Offset, proto.UploadOf(&k.d)); !indexed {
+			ts.NoteCopy(k.topic, k.d.Receipt.Offset, proto.UploadOf(&k.d))
+			if !indexed {
 				k.topic.NoteUnindexed(k.d.ID, k.d.Receipt.Offset)
 			}
 		}

@@ -214,7 +214,8 @@ func (g *gathering) eachBatch(visit func([]*item) error) error {
 		return failed
 	}
 	err := v.Topics.EachStored(func(b *block.Block) error {
-		if failed = g.loadTopic(b.Topic); failed != nil {
+		failed = g.loadTopic(b.Topic)
+		if failed != nil {
 			return failed
 		}
 		it := &item{key: v.Store.Key(store.RowBlock, b.Topic, b.Base), header: b.AppendHeader(nil),
@@ -277,7 +278,8 @@ func (g *gathering) locate(it *item) error {
 			l = d.link(at.Pack, to, g.v.Store.Packs.Path(to))
 			l.trusted = g.sources.Intact && !d.setAside()
 		}
-		if at.Pack = l.Number; it.link == nil || at.Within(l.present) {
+		at.Pack = l.Number
+		if it.link == nil || at.Within(l.present) {
 			it.local, it.link = at, l
 		}
 	}
@@ -344,7 +346,8 @@ func requests(items []*item, limit int) iter.Seq[[]*item] {
 		for len(items) > 0 {
 			n := 0
 			for size := 0; n < len(items); n++ {
-				if size += max(int(items[n].at.Length), requestItemBytes); size > limit && n > 0 {
+				size += max(int(items[n].at.Length), requestItemBytes)
+				if size > limit && n > 0 {
 					break
 				}
 			}
@@ -449,7 +452,8 @@ func (g *gathering) salvage(d *donor, left map[[2]uint64][]*item) error {
 			payload, _ := packs.Read(topic, base, at) // a damaged copy is skipped
 			for i, it := range left[name] {
 				if payload := it.canonical(payload); payload != nil {
-					if left[name] = slices.Delete(left[name], i, i+1); len(left[name]) == 0 {
+					left[name] = slices.Delete(left[name], i, i+1)
+					if len(left[name]) == 0 {
 						delete(left, name)
 					}
 					g.ReusedBytes += int64(len(payload))

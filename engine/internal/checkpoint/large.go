@@ -39,7 +39,8 @@ func sweepLarge(us *upload.Set, batch lsm.Batch, upto int64) (err error) {
 			return 0
 		}
 		l, _, err := upload.ParseLargeRow(messages.Value())
-		if store.MustRead(err); l.ID.Kind != proto.KindDelayed {
+		store.MustRead(err)
+		if l.ID.Kind != proto.KindDelayed {
 			return 0
 		}
 		return us.Delays.ExtendedUntil(&extensions, topic.DelayedEntry{Topic: l.Topic, Index: l.ID.Index})

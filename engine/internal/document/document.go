@@ -61,7 +61,8 @@ func (dt *Tables) bytesMax(table string) int {
 
 // Apply applies a Document command, which writes or deletes one replicated configuration value, optionally on a condition.
 func (dt *Tables) Apply(c *proto.Document, res *proto.Result) {
-	if dt.write(c, res); res.Code == errs.OK && c.Table == seal.RoutesTable {
+	dt.write(c, res)
+	if res.Code == errs.OK && c.Table == seal.RoutesTable {
 		table := groupsOf(c.Key)
 		for _, group := range order.SortedKeys(dt.documents[table]) {
 			dt.remove(table, group)
@@ -196,7 +197,8 @@ func (dt *Tables) put(table, key string, d *Document) {
 func (dt *Tables) remove(table, key string) {
 	dt.removedDocuments = append(dt.removedDocuments, documentName{table, key})
 	dt.cacheKeyEvents(table, key, nil)
-	if delete(dt.documents[table], key); len(dt.documents[table]) == 0 {
+	delete(dt.documents[table], key)
+	if len(dt.documents[table]) == 0 {
 		delete(dt.documents, table)
 	}
 }
@@ -243,7 +245,8 @@ func (dt *Tables) List(table, key, after string, since uint64, limit int) (list 
 	size := 0
 	for key := range lazysort.Ascending(keys, strings.Compare) {
 		d := t[key]
-		if size += len(key) + len(d.value); len(list) == limit || size > proto.AnswerBytes && len(list) > 0 {
+		size += len(key) + len(d.value)
+		if len(list) == limit || size > proto.AnswerBytes && len(list) > 0 {
 			return list, true
 		}
 		list = append(list, proto.StoredDocument{Table: table, Key: key, Value: d.value, Revision: d.revision})

@@ -17,12 +17,14 @@ func groupsOf(topic string) string { return seal.GroupsTable + " " + topic }
 func (dt *Tables) StoreRoute(v *proto.SealView, res *proto.Result) {
 	w, _ := seal.DecodeRouteWrite(v.Inner) // Parse has checked it
 	route := proto.Document{Table: seal.RoutesTable, Key: string(v.Topic), Value: w.Route, IfRevision: v.Epoch, IfAbsent: v.Epoch == 0}
-	if dt.write(&route, res); res.Code != errs.OK {
+	dt.write(&route, res)
+	if res.Code != errs.OK {
 		return
 	}
 	table := groupsOf(route.Key)
 	for _, g := range w.Groups {
-		if dt.Store.DirtyBytes.Add(int64(len(g.Name) + len(g.Value) + 64)); len(g.Value) == 0 {
+		dt.Store.DirtyBytes.Add(int64(len(g.Name) + len(g.Value) + 64))
+		if len(g.Value) == 0 {
 			dt.remove(table, string(g.Name))
 		} else {
 			dt.put(table, string(g.Name), &Document{value: slices.Clone(g.Value), revision: v.Number, dirty: true})

@@ -124,11 +124,13 @@ func (ks *State) Busy() uint64 {
 func (ks *State) Load(scan store.ScanFunc) error {
 	return scan(store.RowKeyspaceHash, func(_, row []byte) error {
 		r := store.ReadRow(store.RowKeyspaceHash, row)
-		if ks.Rows.Hash = r.Uint64(); ks.Store.Level < feature.Level4 {
+		ks.Rows.Hash = r.Uint64()
+		if ks.Store.Level < feature.Level4 {
 			return r.Err()
 		}
 		upload := r.Uvarint()
-		if ks.Halt = parseHalt(&r.Reader); ks.Store.Level >= feature.Level5 {
+		ks.Halt = parseHalt(&r.Reader)
+		if ks.Store.Level >= feature.Level5 {
 			ks.deletions.parseSummary(&r.Reader)
 		}
 		if err := cmp.Or(r.Err(), ks.deletions.load(scan)); err != nil {
@@ -156,10 +158,12 @@ func (ks *State) AppendHash(b []byte) []byte {
 	if !ks.format().hasRows() {
 		return b
 	}
-	if b = binary.LittleEndian.AppendUint64(b, ks.Rows.Hash); ks.Store.Level < feature.Level4 {
+	b = binary.LittleEndian.AppendUint64(b, ks.Rows.Hash)
+	if ks.Store.Level < feature.Level4 {
 		return b
 	}
-	if b = ks.Halt.append(binary.AppendUvarint(b, ks.Uploads.Staged.Upload)); ks.Store.Level < feature.Level5 {
+	b = ks.Halt.append(binary.AppendUvarint(b, ks.Uploads.Staged.Upload))
+	if ks.Store.Level < feature.Level5 {
 		return b
 	}
 	return ks.deletions.appendSummary(b)

@@ -50,7 +50,8 @@ func (s *Store) RepairPack(number uint64) (r integrity.PackRepair, err error) {
 	packs.Damage.DropPatches(number)
 	sh.Store.Mu.RLock()
 	defer sh.Store.Mu.RUnlock()
-	if r.Done = !packs.Listed(number); r.Done {
+	r.Done = !packs.Listed(number)
+	if r.Done {
 		packs.Damage.Forget(number)
 	}
 	return r, nil
@@ -84,7 +85,8 @@ func (s *Store) patch(p payload, r *integrity.PackRepair) error {
 		patch = pack.Patch(c)
 		sh.Store.Packs.Damage.AddPatch(at, patch, math.MaxInt) // one pack is repaired at a time
 	}
-	if r.Fetched++; !slices.Contains(r.Sources, patch.Source) {
+	r.Fetched++
+	if !slices.Contains(r.Sources, patch.Source) {
 		r.Sources = append(r.Sources, patch.Source)
 	}
 	return nil

@@ -109,7 +109,8 @@ type pacedFile struct {
 }
 
 func (f pacedFile) ReadAt(p []byte, off int64) (int, error) {
-	if f.t.stopped = f.t.pace(len(p)); f.t.stopped != nil {
+	f.t.stopped = f.t.pace(len(p))
+	if f.t.stopped != nil {
 		return 0, f.t.stopped
 	}
 	return f.File.ReadAt(p, off)

@@ -98,7 +98,8 @@ func (cs *Connections) Resume(cmd *proto.Resume, now Now) (_ proto.Resumed, ok b
 	resumed, room := proto.Resumed{KnownFrom: c.knownFrom}, limits.EntryBytesMax/2
 	for i := range c.results {
 		span := c.results[i].Span
-		if room -= len(span.Earlier); room < 0 { // the result must fit in a frame between nodes
+		room -= len(span.Earlier)
+		if room < 0 { // the result must fit in a frame between nodes
 			span.Earlier = nil
 		}
 		resumed.Kept = append(resumed.Kept, span)
@@ -116,7 +117,8 @@ func (cs *Connections) use(s *proto.Sender, now Now) *connection {
 	cs.uses++
 	c.epoch, c.use, c.used = max(c.epoch, s.Epoch), cs.uses, now
 	cs.changed[c.id] = true
-	if cs.all.MoveToBack(c.inAll); c.inKeeping != nil {
+	cs.all.MoveToBack(c.inAll)
+	if c.inKeeping != nil {
 		cs.keeping.MoveToBack(c.inKeeping)
 	}
 	c.knownFrom = max(c.knownFrom, s.Lowest)
@@ -130,7 +132,8 @@ func (cs *Connections) use(s *proto.Sender, now Now) *connection {
 
 func (cs *Connections) add(c *connection) {
 	cs.byID[c.id], c.inAll = c, cs.all.PushBack(c)
-	if cs.bytes += c.bytes; len(c.results) > 0 {
+	cs.bytes += c.bytes
+	if len(c.results) > 0 {
 		c.inKeeping = cs.keeping.PushBack(c)
 	}
 }
@@ -138,7 +141,8 @@ func (cs *Connections) add(c *connection) {
 // keep stores a result in the record that was used last.
 func (cs *Connections) keep(c *connection, span proto.Span, r *proto.Result) {
 	i, found := c.find(span.Number)
-	if span.Earlier = slices.Clone(span.Earlier); found {
+	span.Earlier = slices.Clone(span.Earlier)
+	if found {
 		span.Earlier = append(span.Earlier, c.results[i].Earlier...)
 		cs.drop(c, i, i+1)
 	}
@@ -154,7 +158,8 @@ func (cs *Connections) keep(c *connection, span proto.Span, r *proto.Result) {
 func (cs *Connections) drop(c *connection, from, to int) {
 	for i := from; i < to; i++ {
 		k := &c.results[i]
-		if c.bytes, cs.bytes = c.bytes-k.size(), cs.bytes-k.size(); k.upload != 0 {
+		c.bytes, cs.bytes = c.bytes-k.size(), cs.bytes-k.size()
+		if k.upload != 0 {
 			cs.Release(k.upload)
 		}
 	}

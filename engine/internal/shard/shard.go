@@ -154,7 +154,8 @@ func (sh *Shard) SetLevel(level uint32) {
 	from := sh.Store.Level
 	migrates := sh.Store.Level < feature.Level3 && level >= feature.Level3
 	accounts := sh.Store.Level < feature.Level4 && level >= feature.Level4
-	if sh.Store.Level = level; migrates {
+	sh.Store.Level = level
+	if migrates {
 		sh.Keyspace.MigrateKeys()
 	}
 	sh.Store.NoteWall(sh.Store.Stamp.Cluster)

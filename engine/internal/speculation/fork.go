@@ -199,7 +199,8 @@ func (f *fork) apply(c proto.Command, res *proto.Result) (addsData bool, err err
 	f.encoded = c.AppendTo(f.encoded[:0])
 	sh.Store.Entry = codec.Append(sh.Store.Entry, f.encoded)
 	cmd := sh.Store.Entry[at:]
-	if err = apply.Command(sh, cmd, uint32(at), res); c.Kind() != proto.CmdStreamAdd || res.Code != errs.OK {
+	err = apply.Command(sh, cmd, uint32(at), res)
+	if c.Kind() != proto.CmdStreamAdd || res.Code != errs.OK {
 		sh.Store.Entry = sh.Store.Entry[:at]
 	}
 	sh.Groups.Pager.Trim()

@@ -25,7 +25,8 @@ func (t *memoryCheck) Fit(n int) error {
 // measureSpare tells the removals of the next request how much memory they have.
 func (t *Transaction) measureSpare() {
 	v := t.sh.Store.Tightest()
-	if t.removal, t.budget.Removal = (kv.Removal{Spare: int(v.Room())}), nil; v.Limit != 0 {
+	t.removal, t.budget.Removal = (kv.Removal{Spare: int(v.Room())}), nil
+	if v.Limit != 0 {
 		t.budget.Removal = &t.removal
 	}
 }

@@ -34,7 +34,8 @@ func (h *Host) takeScratch() *scratch {
 		buffer := func() []byte { return make([]byte, 0, scratchBytes) }
 		m = &scratch{arena: kv.NewArena(), changes: buffer(), delta: buffer(), results: buffer(), entry: buffer()}
 	}
-	if clear(m.keys); m.keys == nil {
+	clear(m.keys)
+	if m.keys == nil {
 		m.keys = map[string]bool{}
 	}
 	return m

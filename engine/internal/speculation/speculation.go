@@ -196,7 +196,8 @@ func (s *Speculation) locked(command func() error) (err error) {
 	s.holding = true
 	defer func() {
 		s.holding = held
-		if s.unlock(); s.err == nil {
+		s.unlock()
+		if s.err == nil {
 			s.err = s.format.checkMemory()
 			err = cmp.Or(s.err, err)
 		}
@@ -237,7 +238,8 @@ func (s *Speculation) read(db int, key []byte) {
 	}
 	s.lockAlways()
 	defer s.unlock()
-	if s.keys[name] = false; len(s.keys) > scratchKeys {
+	s.keys[name] = false
+	if len(s.keys) > scratchKeys {
 		s.scratch.keys = nil
 	}
 	s.format.recordRead(name, kv.Key{DB: db, Name: key})
@@ -267,7 +269,8 @@ func (s *Speculation) Unchanged(watches []proto.Watch) (unchanged bool, err erro
 			}
 		}
 		code := s.sh.Keyspace.CheckWatches(watches, s.now.Cluster)
-		if unchanged = code == errs.OK; code == errs.Conflict {
+		unchanged = code == errs.OK
+		if code == errs.Conflict {
 			return errs.Of(code)
 		}
 		return nil
@@ -292,7 +295,8 @@ func (s *Speculation) Call(db int, cmd *kv.Command, args [][]byte) (reply kv.Val
 		if len(args) > 1 {
 			s.readAhead(args[1])
 		}
-		if reply, err = s.overlay.Run(cmd, args); s.changes != before {
+		reply, err = s.overlay.Run(cmd, args)
+		if s.changes != before {
 			s.pop.note(db, cmd, args, reply)
 			s.stores = s.stores || cmd.Stores()
 			s.format.recordCall(db, args, reply)

@@ -184,7 +184,8 @@ func (s *Speculation) prepare(f *fork, u *trait.Use, topics []*topic.Topic) ([]*
 		if err != nil {
 			return nil, err
 		}
-		if topics = append(topics, t); t != nil {
+		topics = append(topics, t)
+		if t != nil {
 			if err := s.openGroups(f, t, u); err != nil {
 				return nil, err
 			}
@@ -563,7 +564,8 @@ func (s *Speculation) load(entries []*proto.StreamEntry) error {
 		if err == nil && proto.LocationOf(entry).Large != nil {
 			err = s.loadParts(entry)
 		}
-		if s.format.spend(streamEntryWork + proto.FieldsLen(entry.Fields)); err == nil {
+		s.format.spend(streamEntryWork + proto.FieldsLen(entry.Fields))
+		if err == nil {
 			err = s.format.checkLimits()
 		}
 	}

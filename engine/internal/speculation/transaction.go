@@ -125,7 +125,8 @@ func (t *Transaction) Run(cmd []byte, script func(*Speculation, []byte) []byte) 
 		t.upload = u.Upload
 	}
 	if len(cmd) >= 2 && proto.Kind(cmd[0]) == proto.CmdScript {
-		if t.overlay.InScript = true; script == nil {
+		t.overlay.InScript = true
+		if script == nil {
 			return res, errs.New(errs.Overloaded, "the leader is not ready for scripts")
 		}
 		return proto.Result{Stream: &proto.StreamResult{Value: script(t.Speculation, proto.ScriptRequest(cmd))}}, nil
@@ -162,7 +163,8 @@ func (t *Transaction) exec(c *proto.Exec) (proto.Result, error) {
 		if out.Exec[i], err = t.runOp(op); err != nil {
 			return proto.Result{}, err
 		}
-		if size += proto.ValueBytes(&out.Exec[i]); size > limits.TransactionBytesMax {
+		size += proto.ValueBytes(&out.Exec[i])
+		if size > limits.TransactionBytesMax {
 			return proto.Result{}, errs.New(errs.MessageTooLarge, "the transaction exceeded its limit of %d MiB of reply", limits.TransactionBytesMax>>20)
 		}
 	}
@@ -246,7 +248,8 @@ func (t *Transaction) Add(intake proto.IntakeID, number uint64, tag *proto.Tag, 
 	switch {
 	case res.HasContents():
 		// A client session records results without their payloads, so nest the encoded result as a value inside another one.
-		if r.Result = proto.AppendResult(nil, res); len(r.Result) <= inlineResultBytes {
+		r.Result = proto.AppendResult(nil, res)
+		if len(r.Result) <= inlineResultBytes {
 			r.Result = proto.AppendResult(nil, new(proto.Wrap(proto.Result{Stream: &proto.StreamResult{Value: r.Result}})))
 		}
 	case res.Count == 0 && res.Stream != nil && len(res.Stream.Value) > 2*inlineResultBytes: // avoid copying a large value
@@ -291,7 +294,8 @@ func (t *Transaction) Stage(propose func(cmds [][]byte) ([]proto.Result, error))
 			add.ContentType, err = proto.WriteFields(u, add.Fields)
 			return err
 		})
-		if add.Large, add.Fields = &l, nil; err != nil {
+		add.Large, add.Fields = &l, nil
+		if err != nil {
 			return err
 		}
 	}
@@ -307,7 +311,8 @@ func (t *Transaction) Stage(propose func(cmds [][]byte) ([]proto.Result, error))
 			}
 			return t.drainChanges(u)
 		})
-		if t.staged = l.Upload; err != nil {
+		t.staged = l.Upload
+		if err != nil {
 			return err
 		}
 	}

@@ -58,7 +58,8 @@ func (s *Sketch) Parse(b []byte) error {
 		return ErrFormat
 	}
 	s.dense, s.cached = b[4] == encodingDense, binary.LittleEndian.Uint64(b[8:])
-	if b = b[headerBytes:]; s.dense {
+	b = b[headerBytes:]
+	if s.dense {
 		copy(s.packed[:], b)
 		return nil
 	}

@@ -10,7 +10,8 @@ func TestCountIsClose(t *testing.T) {
 	var s Sketch
 	var counts Counts
 	for i, next := 1, 1; i <= 1_000_000; i++ {
-		if s.Add([]byte(strconv.Itoa(i))); i == next {
+		s.Add([]byte(strconv.Itoa(i)))
+		if i == next {
 			var decoded Sketch
 			if err := decoded.Parse(s.Bytes()); err != nil || decoded.packed != s.packed {
 				t.Fatalf("%d elements do not survive the encoding: %v", i, err)
@@ -31,7 +32,8 @@ func TestCountIsClose(t *testing.T) {
 func FuzzParse(f *testing.F) {
 	var s Sketch
 	for i := range 2000 {
-		if s.Add([]byte(strconv.Itoa(i))); i%999 == 0 {
+		s.Add([]byte(strconv.Itoa(i)))
+		if i%999 == 0 {
 			f.Add(s.Bytes())
 		}
 	}

@@ -168,7 +168,8 @@ func (g *Generator) expand(template string) (args []string) {
 		template, counted = strings.CutPrefix(template, "counted:")
 		switch template[0] {
 		case '[':
-			if part, template, _ = strings.Cut(template[1:], "]"); g.chance(40) {
+			part, template, _ = strings.Cut(template[1:], "]")
+			if g.chance(40) {
 				args = append(args, g.expand(part)...)
 			}
 		case '{':

@@ -34,7 +34,8 @@ func DecodeRouteWrite(b []byte) (RouteWrite, error) {
 	w := RouteWrite{Route: r.Bytes()}
 	for len(r.Rest) > 0 {
 		g := GroupWrite{r.Bytes(), r.Bytes()}
-		if w.Groups = append(w.Groups, g); len(g.Name) == 0 || len(g.Value) > limits.RouteBytesMax || len(w.Groups) > 2*limits.GroupsPerTopicMax {
+		w.Groups = append(w.Groups, g)
+		if len(g.Name) == 0 || len(g.Value) > limits.RouteBytesMax || len(w.Groups) > 2*limits.GroupsPerTopicMax {
 			r.Fail()
 		}
 	}

@@ -22,7 +22,8 @@ func MatchCounting(p, s string, steps *int) bool {
 	haveStar := false
 	i, k := 0, 0
 	for k < len(s) {
-		if *steps++; *steps > most {
+		*steps++
+		if *steps > most {
 			return false
 		}
 		if i < len(p) && p[i] == '*' {

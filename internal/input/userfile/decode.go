@@ -105,7 +105,8 @@ func (c *checker) check(node *yaml.Node, t reflect.Type, key string) {
 		if seconds {
 			durationToSeconds(node)
 		}
-		if want = normalizeScalar(node, t); want != "" && seconds {
+		want = normalizeScalar(node, t)
+		if want != "" && seconds {
 			want = wantSeconds
 		}
 		if variable != "" {
@@ -212,7 +213,8 @@ func normalizeScalar(node *yaml.Node, t reflect.Type) (want string) {
 		}
 	case t.Kind() == reflect.Bool:
 		value, ok := ParseBool(node.Value)
-		if want = "true or false"; !ok {
+		want = "true or false"
+		if !ok {
 			return want
 		}
 		node.Tag, node.Style, node.Value = "!!bool", 0, strconv.FormatBool(value)
@@ -227,11 +229,13 @@ func normalizeScalar(node *yaml.Node, t reflect.Type) (want string) {
 			node.Tag, node.Value = "", decimal
 		}
 		var number float64
-		if want = "a number, such as 30, without a unit or separators"; node.Decode(&number) != nil || math.IsNaN(number) {
+		want = "a number, such as 30, without a unit or separators"
+		if node.Decode(&number) != nil || math.IsNaN(number) {
 			return want
 		}
 		if !elem.CanFloat() {
-			if want = "a whole number"; number != float64(int64(number)) {
+			want = "a whole number"
+			if number != float64(int64(number)) {
 				return want
 			}
 		}

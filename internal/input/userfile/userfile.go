@@ -48,7 +48,8 @@ func ReadAll(name string, r io.Reader) ([]byte, error) {
 	}
 	number := 0
 	for line := range bytes.Lines(text) {
-		if number++; !utf8.Valid(line) {
+		number++
+		if !utf8.Valid(line) {
 			return nil, fmt.Errorf("%s:%d: %w", name, number, ErrNotUTF8)
 		}
 	}

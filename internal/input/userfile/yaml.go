@@ -109,7 +109,8 @@ func findMisreading(node *yaml.Node, text []byte) (line int, cause string) {
 		if node.Kind == yaml.MappingNode && i%2 == 0 && child.Kind != yaml.ScalarNode {
 			return child.Line, "a key must be plain text; templates such as {{ name }} are not expanded"
 		}
-		if line, cause = findMisreading(child, text); cause != "" {
+		line, cause = findMisreading(child, text)
+		if cause != "" {
 			return line, cause
 		}
 	}
@@ -120,7 +121,8 @@ func findMisreading(node *yaml.Node, text []byte) (line int, cause string) {
 func lineWith(text []byte, r rune, from int) int {
 	number := 0
 	for line := range bytes.Lines(text) {
-		if number++; number >= from && bytes.ContainsRune(line, r) {
+		number++
+		if number >= from && bytes.ContainsRune(line, r) {
 			return number
 		}
 	}

@@ -76,7 +76,8 @@ func (s *schedule) next(name string, now time.Time) (d time.Duration, after <-ch
 	defer s.mu.Unlock()
 	switch p := s.pointLocked(name); {
 	case s.inBurstLocked() && p.met != s.burst:
-		if p.met = s.burst; p.rng.IntN(3) == 0 {
+		p.met = s.burst
+		if p.rng.IntN(3) == 0 {
 			return p.upTo(resumeMax), s.burst.Done()
 		}
 	case p.enabled && now.After(p.rested):

@@ -98,7 +98,8 @@ func TestWriteContinuesATryWrite(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if w.conn.Close(); !bytes.Equal(<-received, all[:end]) {
+		w.conn.Close()
+		if !bytes.Equal(<-received, all[:end]) {
 			t.Errorf("the bytes differ with writes of %d", size)
 		}
 	}

@@ -57,7 +57,8 @@ func Start(tb testing.TB, o Options) *Proxy {
 // Serve starts a proxy on o.Listener. The caller closes it.
 func Serve(o Options) *Proxy {
 	p := &Proxy{listener: o.Listener, links: make(map[*Link]bool)}
-	if p.Lead(o.Target); o.Dial == nil {
+	p.Lead(o.Target)
+	if o.Dial == nil {
 		o.Dial = func() (net.Conn, error) { return net.Dial("tcp", p.Leads()) }
 	}
 	if o.Serve == nil {
@@ -147,7 +148,8 @@ func (l *Link) Forward(toServer, toClient Hook) {
 func (l *Link) Run(toServer, toClient func()) {
 	var other sync.WaitGroup
 	other.Go(func() {
-		if toClient(); !l.lost.Load() {
+		toClient()
+		if !l.lost.Load() {
 			l.Client.Close()
 		}
 	})

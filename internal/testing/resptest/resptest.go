@@ -65,7 +65,8 @@ func ReadCommand(in *bufio.Reader) (args []string, err error) {
 // read copies the bytes to raw, which cannot fail.
 func read(in *bufio.Reader, raw io.Writer) (Reply, error) {
 	line, err := in.ReadString('\n')
-	if _, _ = io.WriteString(raw, line); err != nil {
+	_, _ = io.WriteString(raw, line)
+	if err != nil {
 		return Reply{}, err
 	}
 	r := Reply{Kind: line[0], Text: strings.TrimSuffix(line[1:], "\r\n"), Null: line[0] == '_'}

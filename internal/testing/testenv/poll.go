@@ -25,7 +25,8 @@ func Poll(timeout time.Duration, check func() error) error {
 			return nil
 		}
 		waited += min(time.Since(last), stepMax)
-		if last = time.Now(); waited > timeout {
+		last = time.Now()
+		if waited > timeout {
 			return fmt.Errorf("not within %v: %w", waited.Round(time.Millisecond), err)
 		}
 	}

@@ -229,7 +229,8 @@ func (d *Dir) CheckIdentity(repair bool) (intact bool, err error) {
 	d.identityMu.Lock()
 	defer d.identityMu.Unlock()
 	raw, err := smallfile.Read(d.FS, d.Join(IdentityName))
-	if intact = err == nil && bytes.Equal(raw, d.saved); intact || !repair {
+	intact = err == nil && bytes.Equal(raw, d.saved)
+	if intact || !repair {
 		return intact, nil
 	}
 	return false, smallfile.Write(d.FS, d.Join(IdentityName), d.saved)

@@ -41,14 +41,17 @@ func TestVerdictNeedsAMajorityThatAgrees(t *testing.T) {
 		if e.Difference("a") == nil || e.Difference("b") != nil || e.Verdict(voters) != nil {
 			t.Errorf("%s, one voter differs: %+v", name, e.members)
 		}
-		if e.Compare("b", at(5, 1), at(5, 3)); e.Verdict(voters) != nil {
+		e.Compare("b", at(5, 1), at(5, 3))
+		if e.Verdict(voters) != nil {
 			t.Errorf("%s: a verdict although all differ", name)
 		}
 		e.Compare("a", at(4, 1), at(4, 1)) // earlier agreement refutes nothing
-		if e.Compare("b", at(5, 1), at(5, 2)); e.Verdict(voters) == nil {
+		e.Compare("b", at(5, 1), at(5, 2))
+		if e.Verdict(voters) == nil {
 			t.Errorf("%s: no verdict", name)
 		}
-		if e.Compare("a", at(6, 1), at(6, 1)); e.Difference("a") != nil {
+		e.Compare("a", at(6, 1), at(6, 1))
+		if e.Difference("a") != nil {
 			t.Errorf("%s: the difference outlives a later agreement", name)
 		}
 	}

@@ -62,7 +62,8 @@ func (e *Evidence) Compare(member proto.NodeID, own, theirs []Point) {
 				f.state, f.stateDiffers = q, p.State != q.State
 			}
 		}
-		if q.State = 0; forks && !slices.Contains(f.forks, q) {
+		q.State = 0
+		if forks && !slices.Contains(f.forks, q) {
 			f.forks = newest(append(f.forks, q), forksMax)
 		}
 	}
@@ -98,7 +99,8 @@ func (e *Evidence) Verdict(voters []proto.NodeID) error {
 	votes := make(map[Point]int)
 	for _, id := range voters {
 		for _, q := range e.members[id].conflicts() {
-			if votes[q]++; votes[q] > len(voters)/2 {
+			votes[q]++
+			if votes[q] > len(voters)/2 {
 				return fmt.Errorf("a majority of the voters contradicts it: %w", q.difference())
 			}
 		}

@@ -36,7 +36,8 @@ func TestDetector(t *testing.T) {
 		d, now, reports := Detector{Self: "a"}, time.Unix(1, 0), 0
 		for _, p := range test.phases {
 			for range p.seconds {
-				if now = now.Add(time.Second); d.CutOff(now, p.peers) {
+				now = now.Add(time.Second)
+				if d.CutOff(now, p.peers) {
 					reports++
 				}
 			}

@@ -174,7 +174,8 @@ func (s *Sender) prepare(ctx context.Context, id peer.ID) *peer.Conn {
 // endLate records the outcome of a late request. The doubt is already open, so it does not wait for the file.
 func (s *Sender) endLate(id peer.ID, err error) {
 	s.update(id, func(d *doubt) {
-		if d.late--; lost(err) {
+		d.late--
+		if lost(err) {
 			d.failed++
 		}
 	})

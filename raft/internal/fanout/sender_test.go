@@ -110,7 +110,8 @@ func TestSlowNodeGetsOneNoticeAndEveryMessage(t *testing.T) {
 	ctx, giveUp := context.WithCancel(t.Context())
 	go l.sender.Send(ctx, []byte("m"))
 	notice, message := <-l.requests, <-l.requests
-	if giveUp(); notice.Kind != KindMissed || message.Kind != KindMessage {
+	giveUp()
+	if notice.Kind != KindMissed || message.Kind != KindMessage {
 		t.Fatalf("got kinds %d and %d", notice.Kind, message.Kind)
 	}
 	l.send(false, confirm)
@@ -145,7 +146,8 @@ func TestUnreachableNodeIsToldAfterARestart(t *testing.T) {
 	l.sender.Send(t.Context(), []byte("m"))
 	l.sender.tasks.Stop()
 	l.sender.tasks.Wait()
-	if l.restart(); !l.sender.doubt(absent).open() {
+	l.restart()
+	if !l.sender.doubt(absent).open() {
 		t.Error("the node will get no notice")
 	}
 }

@@ -154,7 +154,8 @@ func (w *diskWorld) until(least, most time.Duration, want ...proto.NodeID) {
 	w.t.Helper()
 	began := w.now
 	for !slices.Equal(slices.Sorted(slices.Values(w.set.Nodes)), want) {
-		if w.step(); w.now.Sub(began) > most {
+		w.step()
+		if w.now.Sub(began) > most {
 			w.t.Fatalf("the set is %v after %v, want %v; %+v", w.set.Nodes, most, want, w.p.SlowZone())
 		}
 	}
@@ -167,7 +168,8 @@ func (w *diskWorld) until(least, most time.Duration, want ...proto.NodeID) {
 func (w *diskWorld) unchanged(d time.Duration) {
 	w.t.Helper()
 	epoch, leader := w.set.Epoch, w.leader
-	if w.run(d); w.set.Epoch != epoch || w.leader != leader {
+	w.run(d)
+	if w.set.Epoch != epoch || w.leader != leader {
 		w.t.Fatalf("%d changes, to %v under %s; %+v", w.set.Epoch-epoch, w.set.Nodes, w.leader, w.p.SlowZone())
 	}
 }
@@ -314,7 +316,8 @@ func TestSlowZoneStaysClose(t *testing.T) {
 	for _, leader := range []proto.NodeID{"b", "a"} {
 		w.longestPause = 0
 		for range 60 {
-			if w.run(time.Second); w.head-c.match > uint64(backlogMin+6*c.bandwidth) {
+			w.run(time.Second)
+			if w.head-c.match > uint64(backlogMin+6*c.bandwidth) {
 				t.Fatalf("%d MiB behind", (w.head-c.match)/mib)
 			}
 		}
@@ -335,7 +338,8 @@ func TestSlowZoneStaysClose(t *testing.T) {
 	if rate := w.run(10 * time.Second); rate < 2*mib || rate > 9*mib || w.p.SlowZone().Awaits("c") {
 		t.Errorf("once it is back, far behind: %.1f MiB a second; %+v", rate/mib, w.p.SlowZone())
 	}
-	if w.run(5 * time.Minute); !w.p.SlowZone().Awaits("c") {
+	w.run(5 * time.Minute)
+	if !w.p.SlowZone().Awaits("c") {
 		t.Errorf("it is still %d MiB behind: %+v", (w.head-c.match)/mib, w.p.SlowZone())
 	}
 }
@@ -372,12 +376,14 @@ func TestDurabilityAllWaitsForALongSyncOfTheSlowZone(t *testing.T) {
 		w.hang(c, 3*time.Second)
 		var states []State
 		for range 4 * time.Second / step {
-			if w.step(); !w.p.SlowZone().Awaits("c") || w.p.Lacking {
+			w.step()
+			if !w.p.SlowZone().Awaits("c") || w.p.Lacking {
 				t.Fatalf("%v into a sync: %+v", w.now.Sub(c.began), w.p.SlowZone())
 			}
 			states = append(states, w.p.SlowZone().State)
 		}
-		if states = slices.Compact(states); !slices.Equal(states, []State{Close, Stalled, Close}) {
+		states = slices.Compact(states)
+		if !slices.Equal(states, []State{Close, Stalled, Close}) {
 			t.Fatalf("the states were %v", states)
 		}
 	}
@@ -392,7 +398,8 @@ func TestZoneThatKeepsStallingFallsBehind(t *testing.T) {
 	for range 5 {
 		w.hang(c, 2500*ms)
 	}
-	if w.run(3 * time.Second); w.p.SlowZone().State != Behind {
+	w.run(3 * time.Second)
+	if w.p.SlowZone().State != Behind {
 		t.Errorf("%d MiB behind: %+v", (w.head-c.match)/mib, w.p.SlowZone())
 	}
 }
@@ -404,7 +411,8 @@ func TestSecondFailureBesideAZoneWithoutBandwidth(t *testing.T) {
 		w.until(0, 10*time.Second, "a", "b")
 		w.run(time.Minute)
 		w.longestPause, w.nodes["b"].down = 0, true
-		if w.run(time.Minute); w.longestPause > 8*time.Second {
+		w.run(time.Minute)
+		if w.longestPause > 8*time.Second {
 			t.Errorf("at %d MiB a second, a pause of %v", bandwidth/mib, w.longestPause)
 		}
 	}
@@ -420,7 +428,8 @@ func TestBacklogFollowsARelapse(t *testing.T) {
 	w.run(20 * time.Second)
 	c.bandwidth = 4 * mib
 	for range 30 {
-		if w.run(time.Second); w.head-c.match > 100*mib {
+		w.run(time.Second)
+		if w.head-c.match > 100*mib {
 			t.Fatalf("%d MiB behind, after 160 MiB in its last fast 4 s", (w.head-c.match)/mib)
 		}
 	}

@@ -196,7 +196,8 @@ func (l *Link) run(ctx context.Context) {
 				log.Log(m.outageLevel(l.peer, err), "cannot connect", "address", address, "evidence", kind.String(), "error", err)
 			}
 			m.observe(Event{Peer: l.peer, Address: address, Purpose: l.purpose, Kind: kind, Err: err, Redial: redial})
-			if conn, address = l.dialElsewhere(ctx, address); conn == nil {
+			conn, address = l.dialElsewhere(ctx, address)
+			if conn == nil {
 				if l.pause(ctx, backoff) { // do not grow the backoff if the pause was cut short, which means that the other node is up
 					backoff = min(backoff*2, m.o.RedialMax)
 				}

@@ -695,7 +695,8 @@ func sourceKey(a net.Addr) string {
 func (m *Mesh) endHandshake(from string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.mu.greeting[from]--; m.mu.greeting[from] == 0 {
+	m.mu.greeting[from]--
+	if m.mu.greeting[from] == 0 {
 		delete(m.mu.greeting, from)
 	}
 }

@@ -398,7 +398,8 @@ func (stranger) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(192, 0,
 
 func (l *strangers) Accept() (net.Conn, error) {
 	nc, err := l.Listener.Accept()
-	if l.left--; l.left >= 0 && err == nil {
+	l.left--
+	if l.left >= 0 && err == nil {
 		nc = stranger{nc}
 	}
 	return nc, err

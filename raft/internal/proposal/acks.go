@@ -94,7 +94,8 @@ func (a *acks) advance() {
 		o.Reply.Zones = zones
 		reply = append(reply, o)
 	}
-	if repliedTo(reply); len(reply) > 0 && a.replied != nil {
+	repliedTo(reply)
+	if len(reply) > 0 && a.replied != nil {
 		a.replied()
 	}
 }

@@ -33,7 +33,8 @@ func (s *Session) keepAnswer(cmd origin.Command) func(proto.Result) {
 	return func(result proto.Result) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if c.kept.result = &result; c.kept.lost != nil { // the caller holds the engine's lock
+		c.kept.result = &result
+		if c.kept.lost != nil { // the caller holds the engine's lock
 			go s.complete(c.number, c.attempt, c.kept.lost, command.Outcome{Kind: command.Replied})
 		}
 	}

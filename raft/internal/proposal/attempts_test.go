@@ -19,7 +19,8 @@ func sendTwice(t *testing.T, kind proto.Kind, leaders [2]proto.NodeID) (*Call, [
 	s.Submit(c, func(*Call) {})
 	out.sent()[0].Claim()
 	s.SetRoute(Route{Node: leaders[1], Term: 2})
-	if s.flush(); len(out.sent()) != 2 {
+	s.flush()
+	if len(out.sent()) != 2 {
 		t.Fatalf("%d attempts, want 2", len(out.sent()))
 	}
 	return c, out.sent()

@@ -396,7 +396,8 @@ func (c *batcher) run(stop <-chan struct{}) {
 			pause.Point("batcher: propose")
 			c.env.propose(b.entry)
 		}
-		if c.loop.End(); b != nil {
+		c.loop.End()
+		if b != nil {
 			continue
 		}
 		if wait <= 0 {
@@ -519,7 +520,8 @@ func (c *batcher) gatherLocked(hasWoken bool) []*command.Op {
 		for c.head < len(c.queue) {
 			o := c.queue[c.head]
 			grown := size
-			if c.overflowed = !grown.add(o, c.pace); c.overflowed {
+			c.overflowed = !grown.add(o, c.pace)
+			if c.overflowed {
 				break
 			}
 			c.queue[c.head] = nil
@@ -543,7 +545,8 @@ func (c *batcher) gatherLocked(hasWoken bool) []*command.Op {
 		if small {
 			c.sinceSmall = 0
 		}
-		if ops = c.partLocked(ops); len(ops) > 0 && !small {
+		ops = c.partLocked(ops)
+		if len(ops) > 0 && !small {
 			c.sinceSmall++
 		}
 	}
@@ -573,7 +576,8 @@ func (c *batcher) partLocked(ops []*command.Op) []*command.Op {
 		return ops
 	}
 	if c.sinceSmall < smallRecently {
-		if c.partDelay = max(0, time.Until(c.partFrom)); c.partDelay > 0 {
+		c.partDelay = max(0, time.Until(c.partFrom))
+		if c.partDelay > 0 {
 			return ops
 		}
 		for _, b := range c.inFlight {
@@ -581,7 +585,8 @@ func (c *batcher) partLocked(ops []*command.Op) []*command.Op {
 				return ops
 			}
 		}
-		if c.partYielded = len(ops) > 0 && !c.partYielded; c.partYielded {
+		c.partYielded = len(ops) > 0 && !c.partYielded
+		if c.partYielded {
 			return ops
 		}
 	}

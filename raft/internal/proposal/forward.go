@@ -107,7 +107,8 @@ func decodeForwarded(b []byte, now time.Time) (*command.Op, error) {
 	r.Rest = r.Rest[8:]
 	o.Number, o.Lowest = r.Uvarint(), r.Uvarint()
 	waited, wait := r.Uvarint(), r.Uvarint()
-	if o.Ordered = flags&commandOrdered != 0; o.Ordered {
+	o.Ordered = flags&commandOrdered != 0
+	if o.Ordered {
 		o.After, o.Floor = r.Uvarint(), r.Uvarint()
 	}
 	if flags&commandTagged != 0 {

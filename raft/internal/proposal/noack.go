@@ -153,7 +153,8 @@ func (l *Leader) searchStreams(c *proto.StreamReadGroup, r *proto.StreamResult, 
 	}
 	for c.Park, c.RestMiB = false, 0; errs.CodeOf(failure) == errs.Unreadable && time.Since(start) < searchTimeout; {
 		for i := range searches {
-			if searches[i].step(); !searches[i].undone {
+			searches[i].step()
+			if !searches[i].undone {
 				return errs.Of(errs.OutcomeUnknown).With(failure)
 			}
 		}

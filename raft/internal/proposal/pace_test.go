@@ -17,10 +17,12 @@ func TestBatcherOnSlowDisk(t *testing.T) {
 	c.bring(6, batch)
 	c.expect("beside an entry", 0)
 	applied := time.Now()
-	if c.take(first); c.lingerUntil.Sub(applied) < 40*time.Millisecond {
+	c.take(first)
+	if c.lingerUntil.Sub(applied) < 40*time.Millisecond {
 		t.Error("the wait does not cover the last zone's flush")
 	}
-	if c.callersReplied(); time.Until(c.lingerUntil) > 10*time.Millisecond {
+	c.callersReplied()
+	if time.Until(c.lingerUntil) > 10*time.Millisecond {
 		t.Error("the wait lasts for more than half a flush after the replies")
 	}
 	c.lingerUntil = time.Now().Add(time.Hour)

@@ -185,7 +185,8 @@ func (s *Session) unlock() {
 // setOutcomeLocked records the outcome of call c, whose caller is notified when the session's lock is released. It must be called only once
 // per call.
 func (s *Session) setOutcomeLocked(c *Call, reply *Reply, err *errs.Error) {
-	if c.reply, c.err = reply, err; err != nil {
+	c.reply, c.err = reply, err
+	if err != nil {
 		c.origin.Disown(origin.Command{Session: uint64(c.session), Number: c.number})
 		c.origin = nil
 	}
@@ -462,7 +463,8 @@ func (s *Session) sendLocked(c *Call) *command.Op {
 	c.origin.Sent(origin.Command{Session: uint64(s.id), Number: c.number})
 	o.Session, o.Number, o.Lowest, o.Attempt = s.id, c.number, s.lowest, c.attempt
 	o.Repeat = c.proposed || o.Tag.Recalls() // only the log has the result
-	if o.Ordered = c.ordered; o.Ordered {
+	o.Ordered = c.ordered
+	if o.Ordered {
 		o.Floor = s.orderedFirst.number
 		if c.before != nil {
 			o.After = c.before.number
@@ -545,7 +547,8 @@ func valueBytes(r *proto.Result) int {
 	n := len(r.Stream.Value)
 	for i := range r.Stream.Exec {
 		x := &r.Stream.Exec[i]
-		if n += valueBytes(&x.Result); x.Answer != nil && x.Answer.Stream != nil {
+		n += valueBytes(&x.Result)
+		if x.Answer != nil && x.Answer.Stream != nil {
 			n += len(x.Answer.Stream.Value)
 		}
 	}
@@ -784,7 +787,8 @@ func (s *Session) SetRoute(r Route) {
 	if r == s.route {
 		return
 	}
-	if s.route = r; r.Node != "" {
+	s.route = r
+	if r.Node != "" {
 		pause.EndBurst()
 	}
 	for n := s.lowest; n < s.next; n++ {

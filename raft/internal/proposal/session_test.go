@@ -406,7 +406,8 @@ func TestSessionRenewsWhatHoldsTooMuchBack(t *testing.T) {
 		in.submit(&Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: proto.CmdReceive}}, notify: func(*Call) {}})
 		s.ops[len(s.ops)-1].End(command.Outcome{Kind: command.Replied})
 	}
-	if in.renew(4); len(s.withdrawn) != 2 {
+	in.renew(4)
+	if len(s.withdrawn) != 2 {
 		t.Errorf("%d renewals with %d numbers taken", len(s.withdrawn), in.next-in.lowest)
 	}
 }
@@ -452,7 +453,8 @@ func TestSessionKeepsNearTheLowestNumber(t *testing.T) {
 		in.renew(turn)
 	}
 	in.flush()
-	if answer(); done != limits.IntakeOpenMax-3 || in.Outstanding() != submitted+1-done || len(s.withdrawn) > 0 {
+	answer()
+	if done != limits.IntakeOpenMax-3 || in.Outstanding() != submitted+1-done || len(s.withdrawn) > 0 {
 		t.Fatalf("%d of %d are done, %d are left, %d withdrawn", done, submitted, in.Outstanding(), len(s.withdrawn))
 	}
 	// Callers that go away leave their numbers, for which there is an end.
@@ -460,7 +462,8 @@ func TestSessionKeepsNearTheLowestNumber(t *testing.T) {
 	cancel()
 	for code := errs.OK; code != errs.Overloaded; {
 		_, err := in.Do(over, &Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: proto.CmdSettle}}})
-		if code = err.Code; in.next-in.lowest > 2*limits.IntakeOpenMax {
+		code = err.Code
+		if in.next-in.lowest > 2*limits.IntakeOpenMax {
 			t.Fatal("numbers without end")
 		}
 	}

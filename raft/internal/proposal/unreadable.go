@@ -132,7 +132,8 @@ func (s *search) keepReadable(ds []proto.Delivery) (readable []proto.Delivery) {
 		switch loaded := d.Body != nil || !known && s.l.env.Engine.Load(ds[i:i+1]) == nil; {
 		case d.Gone:
 		case !loaded || s.l.checkParts(d) != nil:
-			if s.failed, unreadable = d.Receipt.Offset, append(unreadable, d.Receipt); !loaded {
+			s.failed, unreadable = d.Receipt.Offset, append(unreadable, d.Receipt)
+			if !loaded {
 				entry = d.ID.Index
 			}
 		case len(readable) == s.receive.Max:

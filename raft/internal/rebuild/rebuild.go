@@ -315,7 +315,8 @@ func (r *repair) download(ctx context.Context, from Peer) error {
 	if err := r.checkRoom(r.roomFor(&d.offer), 0); err != nil {
 		return err
 	}
-	if r.downloads++; r.downloads > 1 {
+	r.downloads++
+	if r.downloads > 1 {
 		r.recorded(r.Dir.Repairs.BeginRebuild(r.plan.Detail))
 	}
 	defer func() { r.deadline = time.Now().Add(r.Patience) }()

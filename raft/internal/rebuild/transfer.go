@@ -172,7 +172,8 @@ func (d *download) WriteTo(w io.Writer) (n int64, err error) {
 			return n, io.ErrUnexpectedEOF
 		}
 		k, err := w.Write(chunk)
-		if n += int64(k); err != nil {
+		n += int64(k)
+		if err != nil {
 			return n, err
 		}
 	}

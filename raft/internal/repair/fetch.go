@@ -121,7 +121,8 @@ func (s *Service) fetchFrom(member string, id integrity.PayloadID) (payload []by
 		if r.Failed || len(r.Rest) == 0 {
 			return nil, codec.ErrMalformed
 		}
-		if payload = append(payload, r.Rest...); uint64(len(payload)) < size {
+		payload = append(payload, r.Rest...)
+		if uint64(len(payload)) < size {
 			continue
 		}
 		if xxhash.Sum64(payload) != sum {

@@ -66,7 +66,8 @@ func (s *Service) runScrubs() {
 		}
 		timer.Stop()
 		err := s.runPass(fresh)
-		if wait = retryAfter; err == nil {
+		wait = retryAfter
+		if err == nil {
 			wait = due(s.Journal.Record(), time.Now())
 		}
 	}
@@ -160,7 +161,8 @@ func (s *Service) pacer(ctx context.Context) integrity.Pace {
 		s.pass.Bytes += int64(bytes)
 		s.scrubbed += int64(bytes)
 		s.mu.Unlock()
-		if owed += bytes; owed < paceBytes {
+		owed += bytes
+		if owed < paceBytes {
 			return nil
 		}
 		syncutil.Sleep(ctx, time.Duration(owed)*time.Second/bytesPerSecond-time.Since(since))

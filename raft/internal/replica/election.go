@@ -148,7 +148,8 @@ func (r *Replica) stepElections() {
 		timeout, r.leaderlessTerms = c.HeartbeatTimeout, 0
 	case term != r.electedIn && r.electedIn != 0:
 		// Do not double the election timeout after the first term without a leader, which may be just a split vote.
-		if r.leaderlessTerms++; r.leaderlessTerms > 1 {
+		r.leaderlessTerms++
+		if r.leaderlessTerms > 1 {
 			timeout *= 2
 		}
 	}

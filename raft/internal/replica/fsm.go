@@ -54,7 +54,8 @@ func (m *machine) ApplyBatch(logs []*hraft.Log) []any {
 		w.applying.Store(l.Index)
 		w.apply.Begin()
 		err := m.applyAndRecord(l)
-		if w.apply.End(); err != nil {
+		w.apply.End()
+		if err != nil {
 			m.die(fmt.Errorf("applying entry %d of term %d: %w", l.Index, l.Term, err))
 			break
 		}

@@ -41,7 +41,8 @@ func (r *Replica) FollowCommits(ctx context.Context) {
 		poll, cancel := context.WithTimeout(ctx, readTimeout)
 		index, _, err := r.following.askCommit(poll, max(applied, 1))
 		progress := err == nil && index > applied && r.WaitApplied(poll, index) == nil
-		if cancel(); progress {
+		cancel()
+		if progress {
 			pause = followPauseMin
 			continue
 		}

@@ -31,7 +31,8 @@ func (h *horizon) LeaderCommitted(index uint64) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.known, h.current = max(h.known, index), true; h.pending != nil {
+	h.known, h.current = max(h.known, index), true
+	if h.pending != nil {
 		h.guessed.Store(h.known)
 		h.pending.Store(h.known)
 		h.pending = nil

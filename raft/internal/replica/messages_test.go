@@ -29,7 +29,8 @@ func TestSkippedMessagesAreReportedOnce(t *testing.T) {
 
 	horizon := r.Horizon()
 	r.horizon.LeaderCommitted(0)
-	if r.horizon.LeaderCommitted(9); horizon.Load() != 9 {
+	r.horizon.LeaderCommitted(9)
+	if horizon.Load() != 9 {
 		t.Errorf("the subscription begins after entry %d, want 9", horizon.Load())
 	}
 	r.reportMessages(7, new(proto.Effects))

@@ -185,7 +185,8 @@ func (r *Replica) replay(limit uint64) error {
 		return cmp.Or(damagedStore(r.cfg.ID, r.Engine.Err()), fmt.Errorf("replaying the log: %w", err))
 	}
 	r.policy.ForgetDrops()
-	if through = min(through, limit); through > first {
+	through = min(through, limit)
+	if through > first {
 		r.log.Info("replayed the log", "from", first+1, "through", through)
 	}
 	return nil

@@ -133,7 +133,8 @@ const gatherYields = 16
 func (r *readRounds) gather() {
 	for range gatherYields {
 		before := r.arrivals.Load()
-		if runtime.Gosched(); r.arrivals.Load() == before {
+		runtime.Gosched()
+		if r.arrivals.Load() == before {
 			return
 		}
 	}

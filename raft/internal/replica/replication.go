@@ -34,7 +34,8 @@ func (r *Replica) watchReplication() {
 		if id == r.cfg.ID || p.Silent(now) < limit || now.Sub(p.Answered) > beat || r.cfg.Directory.Stalled(id, now) {
 			continue
 		}
-		if blocked++; successor == "" || p.Match > r.Match(successor) {
+		blocked++
+		if successor == "" || p.Match > r.Match(successor) {
 			successor = id
 		}
 	}

@@ -328,7 +328,8 @@ func (e *export) read(p []byte) (int, error) {
 
 // Close implements io.Closer.
 func (e *export) Close() error {
-	if e.s.supplying.CompareAndSwap(e, nil); e.begun.Load() && !e.pin.Released() {
+	e.s.supplying.CompareAndSwap(e, nil)
+	if e.begun.Load() && !e.pin.Released() {
 		e.s.doublings.Store(0)
 	}
 	e.s.mu.Lock()

@@ -132,7 +132,8 @@ type watchedLog struct {
 
 // Unsynced implements transport.WAL.
 func (l watchedLog) Unsynced() (bytes int64, stalled time.Duration) {
-	if bytes, stalled = l.syncedLog.Unsynced(); l.watchdog.stuck.Load() != nil {
+	bytes, stalled = l.syncedLog.Unsynced()
+	if l.watchdog.stuck.Load() != nil {
 		stalled += 2 * limits.StallMax
 	}
 	return bytes, stalled

@@ -448,7 +448,8 @@ func encodeAddress(id hraft.ServerID, addr hraft.ServerAddress) []byte {
 func decodeAddress(b []byte) hraft.ServerAddress {
 	d := decoder{b: b}
 	n := int(d.u16())
-	if d.take(n); d.bad {
+	d.take(n)
+	if d.bad {
 		return ""
 	}
 	return hraft.ServerAddress(d.b)

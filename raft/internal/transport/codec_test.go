@@ -251,7 +251,8 @@ func TestClampCommit(t *testing.T) {
 		for i := range tt.entries {
 			a.Entries = append(a.Entries, &hraft.Log{Index: tt.prev + 1 + i})
 		}
-		if clampCommit(a); a.LeaderCommitIndex != tt.want {
+		clampCommit(a)
+		if a.LeaderCommitIndex != tt.want {
 			t.Errorf("%+v: clamped to %d", tt, a.LeaderCommitIndex)
 		}
 	}

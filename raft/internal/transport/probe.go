@@ -107,7 +107,8 @@ func (t *Transport) sendProbe(conn *peer.Conn, v *probed, term uint64) {
 		now, confirms := time.Now(), err == nil && resp.Term == term
 		t.prober.mu.Lock()
 		v.unanswered--
-		if v.roundTrip = now.Sub(sent); !confirms {
+		v.roundTrip = now.Sub(sent)
+		if !confirms {
 			v.roundTrip = t.o.CallTimeout
 		}
 		t.prober.mu.Unlock()

@@ -93,7 +93,8 @@ func (t *Transport) InstallSnapshot(id hraft.ServerID, _ hraft.ServerAddress, ar
 	if sent != nil {
 		// The follower may have responded before it closed the connection. Prefer its response to the write error.
 		conn.Close()
-		if a = <-got; a.err != nil {
+		a = <-got
+		if a.err != nil {
 			return cmp.Or(context.Cause(n.ctx), errors.Join(sent, a.err))
 		}
 	} else {

@@ -224,18 +224,22 @@ func TestProgress(t *testing.T) {
 		t.Errorf("half way: %+v", p)
 	}
 	w.matched("b", 5, 5, at(3))
-	if p = w.Progress("b"); !p.Behind.IsZero() || p.Silent(at(1000)) != 0 {
+	p = w.Progress("b")
+	if !p.Behind.IsZero() || p.Silent(at(1000)) != 0 {
 		t.Errorf("caught up: %+v", p)
 	}
 	own = 6
 	w.logDurable()
-	if p = w.Progress("b"); p.Behind.IsZero() {
+	p = w.Progress("b")
+	if p.Behind.IsZero() {
 		t.Errorf("behind again: %+v", p)
 	}
-	if p = w.Progress("a"); p.Match != 6 || p.Silent(at(1000)) != 0 {
+	p = w.Progress("a")
+	if p.Match != 6 || p.Silent(at(1000)) != 0 {
 		t.Errorf("itself: %+v", p)
 	}
-	if p = w.Progress("x"); p != (Progress{ID: "x"}) {
+	p = w.Progress("x")
+	if p != (Progress{ID: "x"}) {
 		t.Errorf("a stranger: %+v", p)
 	}
 }

@@ -40,7 +40,8 @@ func run(t *testing.T, name, states string, test func(*world)) {
 			w.List = New(urls, w.respond)
 			test(w)
 			time.Sleep(time.Minute)
-			if w.Close(); w.ticking {
+			w.Close()
+			if w.ticking {
 				t.Error("the timer runs without a request")
 			}
 		})
@@ -93,7 +94,8 @@ func (w *world) wait(d time.Duration) (left, gaveUp time.Duration) {
 	defer w.Current().Begin(Watch{Left: func() { leftAt <- time.Since(began) }, GiveUp: cancel}).End()
 	select {
 	case <-ctx.Done():
-		if gaveUp = time.Since(began); !errors.Is(context.Cause(ctx), ErrSilent) {
+		gaveUp = time.Since(began)
+		if !errors.Is(context.Cause(ctx), ErrSilent) {
 			w.Error(context.Cause(ctx))
 		}
 	case <-time.After(d):
@@ -191,7 +193,8 @@ func TestLeaderPreference(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 			before = w.probed()
-			if time.Sleep(time.Minute); w.probed() != before {
+			time.Sleep(time.Minute)
+			if w.probed() != before {
 				w.Error("a probe without a request")
 			}
 		})

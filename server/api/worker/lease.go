@@ -129,7 +129,8 @@ func (w *Worker) keepLease(ctx context.Context, m *api.Delivery, lose context.Ca
 		lost <- err
 	})
 	return func() error {
-		if cancel(); first.Stop() {
+		cancel()
+		if first.Stop() {
 			return nil
 		}
 		return <-lost

@@ -28,7 +28,8 @@ func create(t *testing.T, s *Store, day int, contents ...string) error {
 		for _, content := range contents {
 			m.Files = append(m.Files, backup.File{Name: content, Size: int64(len(content))})
 			sum := sha256.Sum256([]byte(content))
-			if chunks = append(chunks, sum[:]...); bytes.Contains(known, sum[:]) {
+			chunks = append(chunks, sum[:]...)
+			if bytes.Contains(known, sum[:]) {
 				chunks = append(chunks, 0)
 			} else {
 				chunks = append(append(chunks, 1), content...)

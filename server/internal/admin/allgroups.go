@@ -31,10 +31,12 @@ func listAllGroups(x *request.Context) (any, *errs.Error) {
 		}
 		for i := range answer.Groups {
 			g := &answer.Groups[i]
-			if q.Topic, q.After = g.Topic, g.Name; !x.Principal.Allows(auth.Observe, g.Topic) {
+			q.Topic, q.After = g.Topic, g.Name
+			if !x.Principal.Allows(auth.Observe, g.Topic) {
 				continue
 			}
-			if out.Groups = append(out.Groups, groupOf(g)); len(out.Groups) == limit && (answer.More || i+1 < len(answer.Groups)) {
+			out.Groups = append(out.Groups, groupOf(g))
+			if len(out.Groups) == limit && (answer.More || i+1 < len(answer.Groups)) {
 				out.Next = url.PathEscape(g.Topic) + "/" + url.PathEscape(g.Name)
 				return out, nil
 			}

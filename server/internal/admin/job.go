@@ -46,7 +46,8 @@ func changeJob(x *request.Context, op proto.JobOp) (any, *errs.Error) {
 	if e != nil {
 		return nil, e
 	}
-	if e = rejectBody(x); e != nil {
+	e = rejectBody(x)
+	if e != nil {
 		return nil, e
 	}
 	id, _, e := x.ParseMessageID(x.Param("messageId"))
@@ -105,13 +106,15 @@ func cancelJobs(x *request.Context) (any, *errs.Error) {
 		return nil, e
 	}
 	var in wire.Cancel
-	if e = x.ReadJSON(&in); e != nil {
+	e = x.ReadJSON(&in)
+	if e != nil {
 		return nil, e
 	}
 	if len(in.MessageIDs) == 0 {
 		return nil, errs.New(errs.InvalidBody, "messageIds is empty")
 	}
-	if c.IDs, e = parseMessageIDs(x, in.MessageIDs); e != nil {
+	c.IDs, e = parseMessageIDs(x, in.MessageIDs)
+	if e != nil {
 		return nil, e
 	}
 	c.DryRun = in.DryRun

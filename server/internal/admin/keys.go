@@ -20,7 +20,8 @@ func listKeys(x *request.Context) (any, *errs.Error) {
 	}
 	answer, e := x.QueryInSlot(proto.Query{Kind: proto.QueryGroupKeys, Topic: x.Topic, Group: x.Group, Max: keysListed})
 	sealer, noSealer := x.Sealer()
-	if e = cmp.Or(e, noSealer); e != nil {
+	e = cmp.Or(e, noSealer)
+	if e != nil {
 		return nil, e
 	}
 	list := func(least proto.KeyState) []wire.GroupKey {

@@ -26,7 +26,8 @@ func parseStart(ctx context.Context, x *request.Context, w wire.Start) (s proto.
 		s.Kind = proto.StartEnd
 	case "time":
 		s.Kind = proto.StartTime
-		if s.Time, e = parseTime("time", w.Time); e == nil && s.Time == 0 {
+		s.Time, e = parseTime("time", w.Time)
+		if e == nil && s.Time == 0 {
 			e = errs.New(errs.InvalidBody, "time is missing")
 		}
 	case "message":
@@ -168,10 +169,12 @@ func createGroup(x *request.Context) (any, *errs.Error) {
 		return nil, e
 	}
 	var in wire.NewGroup
-	if e = request.Decode(body, &in); e != nil {
+	e = request.Decode(body, &in)
+	if e != nil {
 		return nil, e
 	}
-	if e = refuseAtGateway(x, in.Settings); e != nil {
+	e = refuseAtGateway(x, in.Settings)
+	if e != nil {
 		return nil, e
 	}
 	return inSlot(x, func(ctx context.Context) (any, *errs.Error) {

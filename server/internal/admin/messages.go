@@ -43,10 +43,12 @@ func browseFilter(q url.Values) (f proto.MessageFilter, e *errs.Error) {
 			return f, errs.New(errs.BadRequest, "a state other than delayed needs a group")
 		}
 	}
-	if f.Since, e = parseTime("since", q.Get("since")); e != nil {
+	f.Since, e = parseTime("since", q.Get("since"))
+	if e != nil {
 		return f, e
 	}
-	if f.Until, e = parseTime("until", q.Get("until")); e != nil {
+	f.Until, e = parseTime("until", q.Get("until"))
+	if e != nil {
 		return f, e
 	}
 	f.Header, f.Value = strings.ToLower(q.Get("header")), q.Get("value")
@@ -84,11 +86,13 @@ func listMessages(x *request.Context) (any, *errs.Error) {
 	if filter.State == proto.StateDelayed {
 		s.query.Kind = proto.QueryDelayed
 	}
-	if e = s.setCursor(q.Get("after")); e != nil {
+	e = s.setCursor(q.Get("after"))
+	if e != nil {
 		return nil, e
 	}
 	return inSlot(x, func(ctx context.Context) (any, *errs.Error) {
-		if e = s.run(ctx); e != nil {
+		e = s.run(ctx)
+		if e != nil {
 			return nil, e
 		}
 		return s.page, nil
@@ -134,7 +138,8 @@ func serveTimeline(x *request.Context, topic string) (any, *errs.Error) {
 	return inSlot(x, func(ctx context.Context) (any, *errs.Error) {
 		searches := topic == ""
 		if searches {
-			if topic, e = locate(ctx, x, id.Original()); e != nil {
+			topic, e = locate(ctx, x, id.Original())
+			if e != nil {
 				return nil, e
 			}
 		}

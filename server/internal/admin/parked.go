@@ -17,7 +17,8 @@ import (
 
 func parkedQuery(q url.Values) (f proto.ParkedFilter, e *errs.Error) {
 	f.Error = q.Get("error")
-	if f.Since, e = parseTime("since", q.Get("since")); e == nil {
+	f.Since, e = parseTime("since", q.Get("since"))
+	if e == nil {
 		f.Until, e = parseTime("until", q.Get("until"))
 	}
 	return f, e
@@ -74,18 +75,22 @@ func parkedChange(x *request.Context, op proto.ParkedOp) (in wire.ParkedChange, 
 	if e != nil {
 		return in, c, e
 	}
-	if e = request.Decode(body, &in); e != nil {
+	e = request.Decode(body, &in)
+	if e != nil {
 		return in, c, e
 	}
 	c = proto.Parked{Topic: x.Topic, Group: x.Group, Op: op, DryRun: in.DryRun}
 	c.Filter.Error = in.Error
-	if c.Filter.Since, e = parseTime("since", in.Since); e != nil {
+	c.Filter.Since, e = parseTime("since", in.Since)
+	if e != nil {
 		return in, c, e
 	}
-	if c.Filter.Until, e = parseTime("until", in.Until); e != nil {
+	c.Filter.Until, e = parseTime("until", in.Until)
+	if e != nil {
 		return in, c, e
 	}
-	if c.Filter.IDs, e = parseMessageIDs(x, in.MessageIDs); e != nil {
+	c.Filter.IDs, e = parseMessageIDs(x, in.MessageIDs)
+	if e != nil {
 		return in, c, e
 	}
 	conditions := len(in.MessageIDs) > 0 || in.Error != "" || in.Since != "" || in.Until != ""

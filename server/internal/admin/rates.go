@@ -86,7 +86,8 @@ func (r *rates) groupRates(ctx context.Context, x *request.Context) (*proto.Grou
 		now := sampleOf(t, g, time.Now())
 		base, ok := r.compare(key, now)
 		if !ok {
-			if syncutil.Sleep(ctx, rateWindowMin); ctx.Err() != nil {
+			syncutil.Sleep(ctx, rateWindowMin)
+			if ctx.Err() != nil {
 				return nil, nil, errs.Of(errs.Overloaded).With(ctx.Err())
 			}
 			continue

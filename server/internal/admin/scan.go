@@ -62,14 +62,16 @@ func (s *scan) run(ctx context.Context) *errs.Error {
 		queries = searchQueriesMax
 	}
 	for range queries {
-		if s.query.Max = PageMax; len(s.text) == 0 {
+		s.query.Max = PageMax
+		if len(s.text) == 0 {
 			s.query.Max = s.limit - len(s.page.Messages)
 		}
 		answer, e := s.x.Query(ctx, s.query)
 		if e != nil {
 			return e
 		}
-		if s.sealer, e = s.x.Sealer(); e != nil {
+		s.sealer, e = s.x.Sealer()
+		if e != nil {
 			return e
 		}
 		if stopped, e := s.collect(ctx, answer.Messages); stopped || e != nil {
@@ -107,7 +109,8 @@ func (s *scan) collect(ctx context.Context, messages []proto.Delivery) (stopped 
 			s.stopAt(d, 0)
 			return true, nil
 		case d.Large != nil && len(s.text) > 0:
-			if stopped, e = s.searchParts(ctx, d, part); stopped || e != nil {
+			stopped, e = s.searchParts(ctx, d, part)
+			if stopped || e != nil {
 				return stopped, e
 			}
 			s.searched++
@@ -142,7 +145,8 @@ func (s *scan) searchParts(ctx context.Context, d *proto.Delivery, first uint32)
 		}
 		s.bytes += len(part)
 		overlap := window[max(len(window)-len(s.text), 0):]
-		if window = append(append(window[:0], overlap...), part...); bytes.Contains(window, s.text) {
+		window = append(append(window[:0], overlap...), part...)
+		if bytes.Contains(window, s.text) {
 			s.add(d)
 			break
 		}

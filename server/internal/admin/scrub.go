@@ -44,7 +44,8 @@ func askScrubs(x *request.Context, question string) (any, *errs.Error) {
 			if err == nil {
 				err = json.Unmarshal(raw, &status)
 			}
-			if out.Nodes[i] = nodeScrubOf(m.ID, &status); err != nil {
+			out.Nodes[i] = nodeScrubOf(m.ID, &status)
+			if err != nil {
 				out.Nodes[i] = wire.NodeScrub{ID: m.ID, Error: errs.From(err).Text()}
 			}
 		})

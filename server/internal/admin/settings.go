@@ -15,7 +15,8 @@ func topicSettingsOf(s *proto.TopicSettings) (w wire.TopicSettings) {
 }
 
 func groupSettingsOf(s *proto.GroupSettings) (w wire.GroupSettings) {
-	if settings.Groups.Copy(&w, s); w.ExcludeDeployments == nil {
+	settings.Groups.Copy(&w, s)
+	if w.ExcludeDeployments == nil {
 		w.ExcludeDeployments = []string{} // never null in JSON
 	}
 	return w

@@ -162,7 +162,8 @@ func revokeToken(x *request.Context) (any, *errs.Error) {
 	if e != nil {
 		return nil, e
 	}
-	if e = apply(ctx, x, &proto.Document{Table: auth.Table, Key: name, Delete: true}); e == nil {
+	e = apply(ctx, x, &proto.Document{Table: auth.Table, Key: name, Delete: true})
+	if e == nil {
 		enforceTokens(ctx, x, true)
 	}
 	return nil, e

@@ -28,7 +28,8 @@ func listTopics(x *request.Context) (any, *errs.Error) {
 			if !x.Principal.Allows(auth.Observe, after) {
 				continue
 			}
-			if topics = append(topics, answer.Topics[i]); len(topics) == limit {
+			topics = append(topics, answer.Topics[i])
+			if len(topics) == limit {
 				out := wire.Topics{Topics: describeTopics(x.Cluster, topics...)}
 				if answer.More || i+1 < len(answer.Topics) {
 					out.Next = nextAfter(after) // the cursor must be a name that the token may see

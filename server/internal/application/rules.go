@@ -15,7 +15,8 @@ func (r *Record) Add(id string, route Route, endpoint string) {
 	if r.Deployment(id) == nil {
 		r.Deployments = append(r.Deployments, &Deployment{ID: id, Routes: map[Route]string{}})
 	}
-	if r.Deployment(id).Routes[route] = endpoint; r.Known(route) == nil {
+	r.Deployment(id).Routes[route] = endpoint
+	if r.Known(route) == nil {
 		r.Routes = append(r.Routes, &KnownRoute{Route: route})
 	}
 	r.Known(route).Unpinned = id == ""

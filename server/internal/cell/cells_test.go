@@ -125,7 +125,8 @@ func TestDrainAndRemove(t *testing.T) {
 	await := func(open, draining int) (list wire.Cells) {
 		t.Helper()
 		celltest.Await(t, func() error {
-			if list = get(cells[1].Cells(ctx)).must(t); list.Cells[2].OpenTopics != open || list.Cells[2].DrainingTopics != draining || open > 0 && len(list.Notes) == 0 {
+			list = get(cells[1].Cells(ctx)).must(t)
+			if list.Cells[2].OpenTopics != open || list.Cells[2].DrainingTopics != draining || open > 0 && len(list.Notes) == 0 {
 				return fmt.Errorf("%+v", list)
 			}
 			return nil

@@ -104,7 +104,8 @@ func (c *consumer) tried(cell route.Cell, deliveries []proto.Delivery, asked int
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := c.source(cell)
-	if s.triedAt, s.triedBy = now, c.receives; len(deliveries) < asked {
+	s.triedAt, s.triedBy = now, c.receives
+	if len(deliveries) < asked {
 		s.head = now.UnixMilli()
 	} else {
 		s.head = max(s.head, deliveries[len(deliveries)-1].PublishedAt)

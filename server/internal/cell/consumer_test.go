@@ -25,7 +25,8 @@ func TestReceivesLeaveASharedCellToItsOwnConsumers(t *testing.T) {
 		for range 200 {
 			now = now.Add(step)
 			cells := []route.Cell{self, other}
-			if c.order(cells, self, now); cells[0] == self {
+			c.order(cells, self, now)
+			if cells[0] == self {
 				c.tried(self, make([]proto.Delivery, 1), asked, now)
 				continue
 			}

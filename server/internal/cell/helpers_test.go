@@ -110,7 +110,8 @@ func leaseAll(t testing.TB, c *celltest.Cell, topic, group string) (all []*api.D
 	t.Helper()
 	for {
 		ds := tryReceive(t, c, topic, group, api.ReceiveOptions{Max: 10}).must(t)
-		if all = append(all, ds...); len(ds) == 0 {
+		all = append(all, ds...)
+		if len(ds) == 0 {
 			return all
 		}
 	}

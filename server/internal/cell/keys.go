@@ -114,7 +114,8 @@ func (x *publish) isNew(k keys) bool {
 func (x *publish) ask(q question) (seal.State, error) {
 	n, timeout := x.r.net, rerouteMax
 	if !q.needed {
-		if timeout = firstAttemptWait; !n.Up(q.cell) {
+		timeout = firstAttemptWait
+		if !n.Up(q.cell) {
 			return seal.State{}, network.Unavailable(q.cell)
 		}
 	}

@@ -132,7 +132,8 @@ func (r *Router) room(ctx context.Context, c *consumer, rt *route.Route, l limit
 		for _, n := range counts {
 			inflight += n
 		}
-		if out.n = l.concurrency - inflight; out.n <= 0 {
+		out.n = l.concurrency - inflight
+		if out.n <= 0 {
 			out.refusal = proto.Result{Code: errs.ConcurrencyLimit, Inflight: inflight, Count: int64(l.concurrency)}
 			return out, nil
 		}
@@ -210,7 +211,8 @@ func (r *Router) admit(ctx context.Context, c *consumer, asked int, reply *raft.
 		reply.Deliveries = reply.Deliveries[:keep]
 		return errs.OK, r.abandon(c, reply)
 	}
-	if reply.Deliveries = reply.Deliveries[:keep]; keep > 0 {
+	reply.Deliveries = reply.Deliveries[:keep]
+	if keep > 0 {
 		return errs.OK, nil
 	}
 	reply.Inflight, reply.Count, reply.RetryAfter = allowed.refusal.Inflight, allowed.refusal.Count, allowed.after

@@ -103,7 +103,8 @@ func (l Local) StaleQuery(q proto.Query) (proto.Answer, error) {
 }
 
 func (l Local) query(ctx context.Context, q proto.Query, stale bool) (proto.Answer, error) {
-	if q.ID = network.LocalID(q.ID); q.Kind == proto.QueryGrant {
+	q.ID = network.LocalID(q.ID)
+	if q.Kind == proto.QueryGrant {
 		_, q.From = route.Split(q.From)
 	}
 	return l.r.net.QueryAs(ctx, l.r.net.View().Self, q, stale)

@@ -45,7 +45,8 @@ func mergeTopics(all, parts []proto.TopicInfo, cell route.Cell) []proto.TopicInf
 func mergeGroups(all, parts []proto.GroupInfo, cell route.Cell) []proto.GroupInfo {
 	for _, p := range parts {
 		i, found := slices.BinarySearchFunc(all, p.Name, func(g proto.GroupInfo, name string) int { return strings.Compare(g.Name, name) })
-		if p.Incarnation = incarnation(cell, p.Incarnation); !found {
+		p.Incarnation = incarnation(cell, p.Incarnation)
+		if !found {
 			all = slices.Insert(all, i, p)
 			continue
 		}

@@ -48,7 +48,8 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	counter(changesDesc, c.r.control.Changed.Load(), "done")
 	counter(changesDesc, c.r.control.Refused.Load(), "refused")
 	for _, cell := range v.IDs() {
-		if gauge(upDesc, one[n.Up(cell)], strconv.Itoa(int(cell))); cell != v.Self {
+		gauge(upDesc, one[n.Up(cell)], strconv.Itoa(int(cell)))
+		if cell != v.Self {
 			counter(forwardedDesc, n.Forwarded[cell].Load(), strconv.Itoa(int(cell)))
 		}
 	}

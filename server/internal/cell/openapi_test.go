@@ -35,7 +35,8 @@ func TestOpenAPI(t *testing.T) {
 		served = append(served, route.Method+" "+route.Pattern)
 	}
 	slices.Sort(described)
-	if slices.Sort(served); !slices.Equal(described, served) {
+	slices.Sort(served)
+	if !slices.Equal(described, served) {
 		t.Errorf("described %q, served %q", described, served)
 	}
 	for _, value := range []any{wire.Cells{}, wire.Cell{}, wire.CellNode{}, wire.CellLoad{}, wire.Balancer{}, wire.CellNote{}, wire.CellToken{},

@@ -205,7 +205,8 @@ func (x *publish) send(to target, command []byte) (raft.Reply, error) {
 	if x.first {
 		op = seal.PublishFirst
 	}
-	if p.Command = command; x.route.Managed {
+	p.Command = command
+	if x.route.Managed {
 		p.Command = (&seal.Command{Op: op, Topic: x.topic, Epoch: to.epoch, Inner: command}).Encode()
 	}
 	return x.r.net.ProposeBy(x.ctx, x.route, to.cell, p)
@@ -240,11 +241,13 @@ func (r *Router) reroute(ctx context.Context, topic string, stale *route.Route, 
 func (x *publish) place(indexes []int) ([]target, error) {
 	for again := true; again; {
 		if x.route.SettingsLost {
-			if x.route = x.r.net.Refresh(x.ctx, x.topic, x.route, route.Root); x.route.SettingsLost {
+			x.route = x.r.net.Refresh(x.ctx, x.topic, x.route, route.Root)
+			if x.route.SettingsLost {
 				return nil, errSettingsLost(x.topic)
 			}
 		}
-		if again = x.route.Frozen; again {
+		again = x.route.Frozen
+		if again {
 			if err := x.reroute(route.Root); err != nil {
 				return nil, err
 			}
@@ -302,7 +305,8 @@ func (x *publish) placeKeyed(rt *route.Route, all []keys) ([]target, error) {
 		rest = rt.Hash(all[0].idempotency.Key)
 	}
 	for i, k := range all {
-		if targets[i] = (target{rest, rt.Epoch}); k.owned() {
+		targets[i] = (target{rest, rt.Epoch})
+		if k.owned() {
 			targets[i].cell = k.owner(rt.Placement)
 		}
 	}
@@ -404,7 +408,8 @@ func (x *publish) split() (raft.Reply, error) {
 				fail(p.indexes, reply.Code, failures[n])
 			}
 		}
-		if slices.Sort(moved); moved != nil {
+		slices.Sort(moved)
+		if moved != nil {
 			again = append(again, moved)
 		}
 		for _, i := range indexes {

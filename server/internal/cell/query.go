@@ -180,14 +180,16 @@ func (x reader) mergedFrom(cells []route.Cell, rt *route.Route, q proto.Query) (
 		out.Topics, out.Groups = mergeTopics(out.Topics, a.Topics, cells[i]), mergeGroups(out.Groups, a.Groups, cells[i])
 		out.Messages, out.Keys, out.Refusal = append(out.Messages, a.Messages...), append(out.Keys, a.Keys...), cmp.Or(out.Refusal, a.Refusal)
 		out.More = out.More || a.More && q.Kind == proto.QueryGroupKeys
-		if out.Next += a.Next; a.More && len(a.Groups) > 0 && (!out.More || a.Groups[len(a.Groups)-1].Name < last) {
+		out.Next += a.Next
+		if a.More && len(a.Groups) > 0 && (!out.More || a.Groups[len(a.Groups)-1].Name < last) {
 			out.More, last = true, a.Groups[len(a.Groups)-1].Name
 		}
 	}
 	if !found {
 		return out, err
 	}
-	if addRetired(x.view, out.Topics); rt.Desired.Active() {
+	addRetired(x.view, out.Topics)
+	if rt.Desired.Active() {
 		rt.Desired.AddRetired(out.Groups)
 	}
 	slices.SortStableFunc(out.Messages, func(a, b proto.Delivery) int { return cmp.Compare(a.PublishedAt, b.PublishedAt) })
@@ -237,7 +239,8 @@ func (x reader) topics(q proto.Query) (out proto.Answer, err error) {
 			}
 		}
 		out.Topics, out.More = cut(out.Topics, func(t proto.TopicInfo) string { return t.Name }, truncated, last, q.Max)
-		if q.After = last; len(out.Topics) > 0 || !out.More {
+		q.After = last
+		if len(out.Topics) > 0 || !out.More {
 			addRetired(x.view, out.Topics)
 			return out, nil
 		}
@@ -258,7 +261,8 @@ func (x reader) walk(rt *route.Route, first route.Cell, q proto.Query) (a proto.
 		if a, err = x.in(cell, q); control.Missing(err) {
 			continue
 		}
-		if found = true; err != nil {
+		found = true
+		if err != nil {
 			return a, nil, err
 		} else if a.More || a.Next != 0 || a.Census != nil || len(a.Messages)+len(a.Parked)+len(a.Topics) > 0 {
 			return a, cells[i:], nil

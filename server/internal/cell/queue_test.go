@@ -342,11 +342,13 @@ func testLists(t *testing.T, cells []*celltest.Cell, topic string) {
 		for o := (api.BrowseOptions{State: state, Limit: 1}); ; {
 			page := get(cells[1].Find(ctx, topic, o)).must(t)
 			for _, m := range page.Messages {
-				if got = append(got, string(m.Body)); state == "delayed" {
+				got = append(got, string(m.Body))
+				if state == "delayed" {
 					id = m.MessageID
 				}
 			}
-			if o.From, o.After = page.Next, page.After; o.From == 0 && o.After == "" {
+			o.From, o.After = page.Next, page.After
+			if o.From == 0 && o.After == "" {
 				break
 			}
 		}

@@ -95,7 +95,8 @@ func (x *receive) confirmGroup() error {
 		return nil
 	}
 	err := x.r.control.ConfirmGroup(x.ctx, x.c.Topic, x.c.Group, x.command.Latest)
-	if x.route = x.r.net.View().Route(x.c.Topic); err == nil {
+	x.route = x.r.net.View().Route(x.c.Topic)
+	if err == nil {
 		x.c.confirmed.Store(version(x.route.Desired))
 	}
 	return err
@@ -222,7 +223,8 @@ func (x *receive) poll(most int) (reply raft.Reply, err error) {
 			}
 			p.Wait, x.from = 0, cell
 			reply, err = x.r.net.ProposeBy(x.ctx, x.route, cell, p)
-			if x.c.tried(cell, reply.Deliveries, most, time.Now()); x.r.decides(x.ctx, x.c, &reply, err) {
+			x.c.tried(cell, reply.Deliveries, most, time.Now())
+			if x.r.decides(x.ctx, x.c, &reply, err) {
 				return reply, err
 			}
 			if err == nil && (!answered || reply.Code != errs.OK) {
@@ -276,7 +278,8 @@ func (x *receive) wait(primary route.Cell, p raft.Proposal, most int) (reply raf
 	}
 	go func() { results <- poll(primary) }()
 	defer func() {
-		if stop(); running == 0 {
+		stop()
+		if running == 0 {
 			cancel()
 			return
 		}
@@ -327,7 +330,8 @@ func (x *receive) wait(primary route.Cell, p raft.Proposal, most int) (reply raf
 			}
 		case got := <-results:
 			running--
-			if x.from = got.cell; got.cell == primary && stale && (!got.decides || got.reply.Code == errs.Moved) {
+			x.from = got.cell
+			if got.cell == primary && stale && (!got.decides || got.reply.Code == errs.Moved) {
 				return raft.Reply{}, errRouteChanged
 			} else if got.cell == primary || got.decides {
 				return got.reply, got.err
@@ -403,7 +407,8 @@ func (r *Router) receiveID(ctx context.Context, p raft.Proposal) (raft.Reply, er
 		reply, err := r.net.ProposeBy(ctx, rt, cell, with(p, command))
 		if len(reply.Deliveries) > 0 && !counted {
 			var code errs.Code
-			if code, err = r.admit(ctx, c, command.MaxConcurrency, &reply); len(reply.Deliveries) == 0 {
+			code, err = r.admit(ctx, c, command.MaxConcurrency, &reply)
+			if len(reply.Deliveries) == 0 {
 				reply.Code = code
 			}
 		}

@@ -185,7 +185,8 @@ func describeRoute(topic string, rt *route.Route) wire.TopicRoute {
 func (a api) listRoutes(c *server.Call) (int, any, error) {
 	limit := 100
 	if text := c.Query().Get("limit"); text != "" {
-		if limit, _ = strconv.Atoi(text); limit < 1 || limit > pageMax {
+		limit, _ = strconv.Atoi(text)
+		if limit < 1 || limit > pageMax {
 			return 0, nil, errs.New(errs.BadRequest, "limit must be from 1 to %d", pageMax)
 		}
 	}
@@ -216,7 +217,8 @@ func (a api) showRoute(c *server.Call) (int, any, error) {
 			return share, nil
 		}
 		answer, err := a.net.Query(c.Context(), cell, proto.Query{Kind: proto.QueryTopic, Topic: topic})
-		if share.Up = err == nil || control.Missing(err); err == nil {
+		share.Up = err == nil || control.Missing(err)
+		if err == nil {
 			t := &answer.Topics[0]
 			share.Stored, share.Delayed = t.Next-t.First-t.Dead, t.Delayed
 			share.FirstOffset, share.NextOffset = route.Qualify(cell, t.First), route.Qualify(cell, t.Next)

@@ -33,7 +33,8 @@ func (r *Router) settle(ctx context.Context, p raft.Proposal) (raft.Reply, error
 		}
 		began := time.Now()
 		reply, err := r.net.Propose(ctx, part.cell, with(p, &local))
-		if r.settleTime.Store(int64(time.Since(began))); err == nil && command.Op == proto.Acknowledge {
+		r.settleTime.Store(int64(time.Since(began)))
+		if err == nil && command.Op == proto.Acknowledge {
 			r.markIdle(ctx, command.Topic, command.Group, part.cell)
 		}
 		return reply, err
@@ -117,7 +118,8 @@ func (r *Router) changeParked(ctx context.Context, p raft.Proposal) (raft.Reply,
 	}
 	for i, cell := range cells {
 		local := *command
-		if local.From, local.Filter.IDs = 0, nil; cell == first {
+		local.From, local.Filter.IDs = 0, nil
+		if cell == first {
 			local.From = from
 		}
 		for _, id := range command.Filter.IDs {
@@ -138,7 +140,8 @@ func (r *Router) changeParked(ctx context.Context, p raft.Proposal) (raft.Reply,
 		case control.Missing(errs.Of(reply.Code)):
 			continue
 		}
-		if out.Code, out.Count, out.Next = reply.Code, out.Count+reply.Count, reply.Next; len(command.Filter.IDs) == 0 {
+		out.Code, out.Count, out.Next = reply.Code, out.Count+reply.Count, reply.Next
+		if len(command.Filter.IDs) == 0 {
 			if out.Next == 0 && i+1 < len(cells) {
 				out.Next = route.Qualify(cells[i+1], 0)
 			}

@@ -214,7 +214,8 @@ func TestAPI(t *testing.T) {
 			for _, k := range call[keysResponse](s, "root", "GET", "/v1/console/valkey/keys?"+query, "").Keys {
 				got = append(got, fmt.Sprintf("%s %s %t;", k.Name, k.Type, k.TTLSeconds != nil))
 			}
-			if slices.Sort(got); strings.Join(got, "") != want {
+			slices.Sort(got)
+			if strings.Join(got, "") != want {
 				t.Errorf("%s: %q, want %q", query, got, want)
 			}
 		}

@@ -37,7 +37,8 @@ func TestBrowser(t *testing.T) {
 	var cluster string
 	harness.Until(t, time.Minute, "tercet dev to print its nodes", func() error {
 		for line := range strings.Lines(dev.Log()) {
-			if cluster = line; strings.HasPrefix(line, "{") && strings.HasSuffix(line, "\n") {
+			cluster = line
+			if strings.HasPrefix(line, "{") && strings.HasSuffix(line, "\n") {
 				return nil
 			}
 		}

@@ -68,7 +68,8 @@ func cellsStatusOf(outline wire.Cells) *cellsStatus {
 	}
 	s := &cellsStatus{Self: outline.Self, Active: []int{}, AllUp: true}
 	for _, cell := range outline.Cells {
-		if s.AllUp = s.AllUp && cell.Up; cell.State == wire.CellActive {
+		s.AllUp = s.AllUp && cell.Up
+		if cell.State == wire.CellActive {
 			s.Active = append(s.Active, cell.ID)
 		}
 	}
@@ -127,7 +128,8 @@ type holdings struct {
 // holdingsOf reads a topic's holdings, for one group unless group is empty.
 func (c *Console) holdingsOf(ctx context.Context, topic, group string) (h holdings, err error) {
 	if !c.hasCells() {
-		if h.consumers = c.node.Consumers(topic); group != "" {
+		h.consumers = c.node.Consumers(topic)
+		if group != "" {
 			h.oldestOffset, err = c.node.OldestOffset(topic, group)
 		}
 		return h, err

@@ -67,7 +67,8 @@ func (o *observer) latency(now raft.DiskStats) fsyncLatency {
 	l := fsyncLatency{Count: now.Syncs - base.Syncs}
 	l.MeanSeconds = (now.SyncSeconds - base.SyncSeconds) / float64(l.Count)
 	for i, b := range now.SyncBuckets {
-		if l.P99Seconds = b.Seconds; 100*(b.Count-base.SyncBuckets[i].Count) >= 99*l.Count {
+		l.P99Seconds = b.Seconds
+		if 100*(b.Count-base.SyncBuckets[i].Count) >= 99*l.Count {
 			break
 		}
 	}

@@ -67,7 +67,8 @@ func (c *Console) appendRunning(found []runningMessage, topic string, g *proto.G
 				found = append(found, m)
 			}
 		}
-		if q.From = page.Next; q.From == 0 || q.From>>cellOffsetBits != from>>cellOffsetBits {
+		q.From = page.Next
+		if q.From == 0 || q.From>>cellOffsetBits != from>>cellOffsetBits {
 			break
 		}
 	}

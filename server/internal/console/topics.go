@@ -352,7 +352,8 @@ func (c *Console) serveTopic(call *server.Call) (any, error) {
 			return nil, err
 		}
 		list := activeConsumers(held.consumers[e.group.name], wall)
-		if g.ConsumerCount = len(list); only != "" {
+		g.ConsumerCount = len(list)
+		if only != "" {
 			g.Consumers, g.OldestOffset = list[:min(len(list), consumersMax)], held.oldestOffset
 			g.OldestRunning = c.oldestRunning(&stats, only, held, wall)
 		}

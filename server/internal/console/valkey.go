@@ -126,7 +126,8 @@ func (c *Console) serveKeys(call *server.Call) (any, error) {
 	}
 	out := keysResponse{Keys: []key{}}
 	for examined := uint64(0); len(out.Keys) < keysPerPage && examined < keysExaminedMax; examined += scan.Count {
-		if scan.Count = uint64(keysPerPage - len(out.Keys)); examined >= keysPerStep {
+		scan.Count = uint64(keysPerPage - len(out.Keys))
+		if examined >= keysPerStep {
 			scan.Count = keysPerStep // few keys match the filter, so scan more per step, even if the page then exceeds its size
 		}
 		a, err := c.node.StaleQuery(proto.Query{Kind: proto.QueryScan, DB: uint8(db), Stream: &scan})
@@ -136,7 +137,8 @@ func (c *Console) serveKeys(call *server.Call) (any, error) {
 		for _, info := range a.Stream.Keys {
 			out.Keys = append(out.Keys, keyReader{c.node, uint8(db), info.Name}.describe(info, call))
 		}
-		if scan.Cursor = a.Stream.Next; scan.Cursor == 0 {
+		scan.Cursor = a.Stream.Next
+		if scan.Cursor == 0 {
 			return out, nil
 		}
 	}

@@ -138,7 +138,8 @@ func (r keyReader) page(kind proto.KeyType, cursor string) (rows []valueRow, nex
 				bytes += c.Bytes
 			}
 		}
-		if rows = append(rows, more...); next == "" {
+		rows = append(rows, more...)
+		if next == "" {
 			break
 		}
 	}
@@ -163,7 +164,8 @@ func (r keyReader) step(kind proto.KeyType, cursor string, count int) (rows []va
 		if err != nil {
 			return nil, "", err
 		}
-		if next = string(reply.Items[0].Bytes); next == "0" {
+		next = string(reply.Items[0].Bytes)
+		if next == "0" {
 			next = ""
 		}
 		return rowsOf(reply.Items[1].Items, width), next, nil

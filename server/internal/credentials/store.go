@@ -81,7 +81,8 @@ func (s *Store) follow(t *savedTable) {
 		if err != nil && retry == nil {
 			s.log.Warn("cannot save the credentials", "file", t.path, "error", err)
 		}
-		if retry = nil; err != nil {
+		retry = nil
+		if err != nil {
 			retry = time.After(retryEvery)
 		}
 		rules, _ := t.Rules()

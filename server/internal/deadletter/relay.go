@@ -87,7 +87,8 @@ func (r *Relay) Run(ctx context.Context) {
 		waiting := 0
 		if _, leads := r.backend.Leading(); leads {
 			for g := range r.groups {
-				if waiting += g.Parked; r.begin(g) {
+				waiting += g.Parked
+				if r.begin(g) {
 					running.Go(func() error { r.end(ctx, g, r.serve(ctx, g)); return nil })
 				}
 			}
@@ -137,7 +138,8 @@ func (r *Relay) end(ctx context.Context, g *proto.GroupInfo, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	t := r.turns[g.Incarnation]
-	if t.running = false; err != nil {
+	t.running = false
+	if err != nil {
 		t.failedAt = time.Now()
 		if leads && ctx.Err() == nil && time.Since(t.warnedAt) >= warnInterval {
 			t.warnedAt = t.failedAt

@@ -245,7 +245,8 @@ func TestFullTarget(t *testing.T) {
 	r.reject(20, proto.NewMessage{})
 	r.relay.Due(t.Context())
 	r.batches = nil
-	if r.relay.Due(t.Context()); len(r.batches) != 1 {
+	r.relay.Due(t.Context())
+	if len(r.batches) != 1 {
 		t.Errorf("%d publishes to a full topic", len(r.batches))
 	}
 	r.expect(7)

@@ -44,7 +44,8 @@ func listGroups(query documents.Query, topic string) (groups []proto.GroupInfo, 
 		if errs.CodeOf(err) == errs.TopicNotFound {
 			return nil, nil
 		}
-		if groups = append(groups, a.Groups...); err != nil || !a.More || len(a.Groups) == 0 {
+		groups = append(groups, a.Groups...)
+		if err != nil || !a.More || len(a.Groups) == 0 {
 			return groups, err
 		}
 	}

@@ -32,7 +32,8 @@ func readAll(query documents.Query) (all []wire.Declaration, _ error) {
 			return nil, err
 		}
 		for _, doc := range a.Documents {
-			if q.After = doc.Key; strings.HasPrefix(doc.Key, keyPrefix) {
+			q.After = doc.Key
+			if strings.HasPrefix(doc.Key, keyPrefix) {
 				own, err := decode(doc.Value)
 				if err != nil {
 					return nil, err
@@ -65,7 +66,8 @@ func (r *Registry) replace(ctx context.Context, source string, changed []wire.De
 		}
 		own = append(slices.DeleteFunc(own, func(d wire.Declaration) bool { return topics[d.Topic] }), changed...)
 		own = slices.DeleteFunc(own, func(d wire.Declaration) bool { return d.Empty() })
-		if write.Delete = len(own) == 0; !write.Delete {
+		write.Delete = len(own) == 0
+		if !write.Delete {
 			write.Value, err = encode(own)
 		}
 		if err != nil || write.Delete && write.IfAbsent {

@@ -50,7 +50,8 @@ func (k *connections) admit(c *headConn) bool {
 		full = &k.silent
 	}
 	if full != nil {
-		if evicted = k.evictLocked(full, c.accepted.Add(-k.grace)); evicted == nil || !descriptors.Admit() {
+		evicted = k.evictLocked(full, c.accepted.Add(-k.grace))
+		if evicted == nil || !descriptors.Admit() {
 			return false
 		}
 	}
@@ -111,7 +112,8 @@ func (k *connections) removeLocked(c *headConn) {
 	delete(k.open, c)
 	descriptors.Release()
 	r := k.byAddr[c.addr]
-	if r.open--; r.open == 0 {
+	r.open--
+	if r.open == 0 {
 		delete(k.byAddr, c.addr)
 	}
 }

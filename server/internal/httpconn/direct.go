@@ -87,7 +87,8 @@ func (s *Server) serveDirect(c *headConn) bool {
 			return true
 		}
 		answered := d.now
-		if d.now = time.Now(); d.now.Sub(answered) > watchEvery && c.hungUp() {
+		d.now = time.Now()
+		if d.now.Sub(answered) > watchEvery && c.hungUp() {
 			d.cancel() // the client gave up while its request was in the socket buffer, for example while this process was paused
 		}
 		if !d.serve() {

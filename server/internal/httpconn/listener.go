@@ -115,7 +115,8 @@ func (l *listener) refuse() {
 		return
 	}
 	var ended bool
-	if l.backlog, ended = acceptBacklog(l.Listener); !ended {
+	l.backlog, ended = acceptBacklog(l.Listener)
+	if !ended {
 		_ = l.closeSocket() // Close returns the error
 	}
 	l.refusing = true

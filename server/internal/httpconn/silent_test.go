@@ -79,7 +79,8 @@ func TestFirstByteTimeout(t *testing.T) {
 				conn := dial(1)
 				if mode != "plain" {
 					client := tls.Client(conn, &tls.Config{InsecureSkipVerify: true})
-					if conn = client; mode == "after the handshake" {
+					conn = client
+					if mode == "after the handshake" {
 						client.Handshake()
 					}
 				}
@@ -100,7 +101,8 @@ func TestHeaderTimeout(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		begun := time.Now()
 		io.WriteString(conn, "POST /api")
-		if io.Copy(io.Discard, conn); time.Since(begun) != 5*time.Second {
+		io.Copy(io.Discard, conn)
+		if time.Since(begun) != 5*time.Second {
 			t.Errorf("closed after %v", time.Since(begun))
 		}
 	})

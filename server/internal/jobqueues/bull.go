@@ -33,7 +33,8 @@ func readBullMQ(k *keys, root string) []queue {
 	}
 	q := readBullStates(k, root, false)
 	prioritized := k.count("zcard", root+":prioritized")
-	if q.waiting = sum(q.waiting, prioritized); positive(prioritized) {
+	q.waiting = sum(q.waiting, prioritized)
+	if positive(prioritized) {
 		notePrioritized(k, &q)
 	}
 	if k.is("exists", root+":groups") { // BullMQ Pro keeps waiting jobs in groups too

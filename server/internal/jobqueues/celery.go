@@ -51,7 +51,8 @@ func readCelery(k *keys, root string) (queues []queue) {
 				list += separator + strconv.Itoa(priority)
 			}
 			length := k.count("llen", list)
-			if q.waiting = sum(q.waiting, length); !positive(length) {
+			q.waiting = sum(q.waiting, length)
+			if !positive(length) {
 				continue
 			}
 			var m celeryMessage
@@ -107,7 +108,8 @@ func readCeleryDelayed(k *keys, prefix string) byQueue {
 			m              celeryMessage
 			exchange, name string
 		)
-		if held = json.Unmarshal(value, &[]any{&m, &exchange, &name}) == nil && m.Properties.DeliveryTag != ""; !held || m.Headers.ETA == "" {
+		held = json.Unmarshal(value, &[]any{&m, &exchange, &name}) == nil && m.Properties.DeliveryTag != ""
+		if !held || m.Headers.ETA == "" {
 			return held
 		}
 		eta, err := time.Parse(time.RFC3339Nano, m.Headers.ETA)

@@ -65,7 +65,8 @@ func (h listHistory) next(k *keys, key string, length int64) listHistory {
 		pushed, found = h.find(k, key, 0, grown)
 	}
 	for _, s := range h.samples {
-		if s.pushedSince += pushed; found && s.pushedSince < length {
+		s.pushedSince += pushed
+		if found && s.pushedSince < length {
 			next.samples = append(next.samples, s)
 		}
 	}
@@ -84,7 +85,8 @@ func (h listHistory) find(k *keys, key string, from, to int64) (moved int64, fou
 		if was := int64(slices.Index(h.newest, undatedJob(element).fingerprint)); was >= 0 && was <= index {
 			return index - was, true
 		}
-		if bytes += len(element); index == to-1 {
+		bytes += len(element)
+		if index == to-1 {
 			break
 		}
 	}

@@ -233,7 +233,8 @@ func TestLargeSetIsNotDividedAmongQueues(t *testing.T) {
 	r.script(sidekiqQueue + "\n" + `zadd retry 1 {"jid":"r","queue":"default"}`)
 	add := []string{"zadd", "schedule"}
 	for i := range jobsReadMax + 1 {
-		if add = append(add, "1", fmt.Sprintf(`{"jid":"%d","queue":"default"}`, i)); len(add) > 500 || i == jobsReadMax {
+		add = append(add, "1", fmt.Sprintf(`{"jid":"%d","queue":"default"}`, i))
+		if len(add) > 500 || i == jobsReadMax {
 			r.do(add...)
 			add = add[:2]
 		}

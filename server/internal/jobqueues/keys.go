@@ -96,7 +96,8 @@ func (k *keys) members(key string) (members []string, ok bool) {
 			return nil, false
 		}
 		members = append(members, textsOf(reply.Items[1].Items)...)
-		if cursor = string(reply.Items[0].Bytes); cursor == "0" {
+		cursor = string(reply.Items[0].Bytes)
+		if cursor == "0" {
 			return members, true
 		}
 	}
@@ -115,11 +116,13 @@ func (k *keys) eachInHash(key string, visit func(value []byte) bool) bool {
 			return false
 		}
 		for pairs := reply.Items[1].Items; len(pairs) > 1; pairs = pairs[2:] {
-			if read += len(pairs[1].Bytes); !visit(pairs[1].Bytes) {
+			read += len(pairs[1].Bytes)
+			if !visit(pairs[1].Bytes) {
 				return false
 			}
 		}
-		if cursor = string(reply.Items[0].Bytes); cursor == "0" {
+		cursor = string(reply.Items[0].Bytes)
+		if cursor == "0" {
 			return true
 		}
 	}
@@ -147,7 +150,8 @@ func (k *keys) eachInRange(lengthCommand, rangeCommand, key string, visit func(m
 			return false
 		}
 		for _, member := range reply.Items {
-			if read += len(member.Bytes); !visit(member.Bytes) {
+			read += len(member.Bytes)
+			if !visit(member.Bytes) {
 				return false
 			}
 		}

@@ -190,7 +190,8 @@ func (m *Monitor) count(now time.Time) *census {
 			listed[id] = true
 			for _, fingerprint := range q.undated {
 				seen := sighting{at.db, fingerprint}
-				if firstSeen[seen] = cmp.Or(m.firstSeen[seen], now); firstSeen[seen].Before(now) {
+				firstSeen[seen] = cmp.Or(m.firstSeen[seen], now)
+				if firstSeen[seen].Before(now) {
 					q.note(job{since: firstSeen[seen]})
 				}
 			}

@@ -141,7 +141,8 @@ func (m *Monitor) serveList(c *server.Call) (int, any, error) {
 func depthOf(queues []wire.JobQueue) count {
 	depth := new(int64(0))
 	for _, q := range queues {
-		if depth = sum(depth, new(orZero(q.Running))); !q.Paused {
+		depth = sum(depth, new(orZero(q.Running)))
+		if !q.Paused {
 			depth = sum(depth, q.Waiting, &q.Overdue)
 		}
 	}

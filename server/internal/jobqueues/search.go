@@ -90,9 +90,11 @@ func (s *search) run(endSprint func()) {
 	last := time.Now()
 	complete := s.scan(func() bool {
 		step := time.Since(last)
-		if work += step; work > searchSprint {
+		work += step
+		if work > searchSprint {
 			endSprint()
-			if unpaid += step; unpaid > time.Millisecond { // a shorter sleep would be inexact
+			unpaid += step
+			if unpaid > time.Millisecond { // a shorter sleep would be inexact
 				syncutil.Sleep(s.ctx, searchPauseFactor*unpaid)
 				unpaid = 0
 			}
@@ -124,7 +126,8 @@ func (s *search) scan(proceed func() bool) bool {
 			if !proceed() {
 				return false
 			}
-			if cursor = a.Stream.Next; cursor == 0 {
+			cursor = a.Stream.Next
+			if cursor == 0 {
 				break
 			}
 		}

@@ -80,7 +80,8 @@ func TestAgeBehindASlowCeleryWorker(t *testing.T) {
 		}
 		r.do("rpop", "celery", strconv.Itoa(pops))
 		var age float64
-		if published = published[min(pops, len(published)):]; len(published) > 0 {
+		published = published[min(pops, len(published)):]
+		if len(published) > 0 {
 			age = now.Sub(published[0]).Seconds()
 		}
 		if got := unpausedAge(&r.count(now).queues[0]); got > age || got < age-60 {

@@ -112,7 +112,8 @@ func (x *Context) Sealer() (*proto.Sealer, *errs.Error) {
 
 // ParseMessageID decodes a message ID from a client. It also returns the Sealer, for encoding the response.
 func (x *Context) ParseMessageID(text string) (id proto.MessageID, sealer *proto.Sealer, e *errs.Error) {
-	if sealer, e = x.Sealer(); e != nil {
+	sealer, e = x.Sealer()
+	if e != nil {
 		return id, nil, e
 	}
 	id, err := sealer.ParseMessageID(text)

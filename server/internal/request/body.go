@@ -95,7 +95,8 @@ func (x *Context) ReadRaw(dst []byte, max int) ([]byte, *errs.Error) {
 		if int64(len(dst)-start) == length {
 			continue // the whole body has arrived, so skip setting a read deadline
 		}
-		if paced = paced || time.Since(x.Start) > rateEnforcedAfter; paced {
+		paced = paced || time.Since(x.Start) > rateEnforcedAfter
+		if paced {
 			x.SetReadDeadline(x.Start, int64(len(dst)-start))
 		}
 	}

@@ -85,7 +85,8 @@ func (t *storedTokens) awaitWhile(ctx context.Context, arrived time.Time, needed
 		poll, cancel := context.WithTimeout(ctx, quorumPoll)
 		err := t.lease.Await(poll, arrived)
 		failed := poll.Err() == nil || ctx.Err() != nil || time.Since(arrived) > t.env.RequestTimeout
-		if cancel(); err != nil && failed {
+		cancel()
+		if err != nil && failed {
 			return err
 		}
 	}

@@ -192,7 +192,8 @@ func (c *calendar) firstReached(civil time.Time) time.Time {
 func (c *calendar) period(t time.Time) (offset time.Duration, end time.Time) {
 	local := t.In(c.zone)
 	_, seconds := local.Zone()
-	if _, end = local.ZoneBounds(); !end.IsZero() && !end.After(t) {
+	_, end = local.ZoneBounds()
+	if !end.IsZero() && !end.After(t) {
 		end = t.Add(time.Hour) // where a rule defines the zone, ZoneBounds ends a leap year one day early
 	}
 	return time.Duration(seconds) * time.Second, end.UTC()

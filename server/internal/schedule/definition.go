@@ -50,7 +50,8 @@ func define(c *server.Call, spec *wire.ScheduleSpec) (definition, error) {
 		d.Body = []byte(*spec.Body)
 	}
 	if d.ContentType == "" {
-		if d.ContentType = wire.MediaJSON; !json.Valid(d.Body) {
+		d.ContentType = wire.MediaJSON
+		if !json.Valid(d.Body) {
 			d.ContentType = "text/plain; charset=utf-8"
 		}
 	}
@@ -109,7 +110,8 @@ func defineHeaders(c *server.Call, given map[string]string) (map[string]string, 
 	headers, size := make(map[string]string, len(given)), 0
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		value, lower := strings.Trim(given[name], " \t"), strings.ToLower(name)
-		if size += len(name) + len(value); size > headerBytesMax || len(given) > headersMax {
+		size += len(name) + len(value)
+		if size > headerBytesMax || len(given) > headersMax {
 			return nil, errs.New(errs.InvalidBody, "headers: a schedule may have %d headers, with %d bytes in total", headersMax, headerBytesMax)
 		}
 		if lower == "content-type" || strings.HasPrefix(lower, "vqs-") || strings.HasPrefix(lower, "tercet-") {

@@ -183,7 +183,8 @@ func (r *rig) messages(topic string) (all []proto.Delivery) {
 			return nil
 		}
 		r.check(err)
-		if all, q.From = append(all, a.Messages...), a.Next; q.From == 0 {
+		all, q.From = append(all, a.Messages...), a.Next
+		if q.From == 0 {
 			return all
 		}
 	}

@@ -197,7 +197,8 @@ func (s *Scheduler) put(c *server.Call, d definition, spec *wire.ScheduleSpec, d
 	}
 	code, change, changed := http.StatusOK, "created", []string(nil)
 	if old != nil {
-		if change, changed = "changed", changes(old, &r); changed == nil {
+		change, changed = "changed", changes(old, &r)
+		if changed == nil {
 			change = "unchanged"
 		}
 	}

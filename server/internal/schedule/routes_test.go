@@ -182,7 +182,8 @@ func TestScopes(t *testing.T) {
 		}
 		note("list="+strings.Join(names, ","), err)
 		s, err := as.Schedule(ctx, "s")
-		if note("show", err); s.Body != nil || s.Headers != nil || s.MessageKey != "" {
+		note("show", err)
+		if s.Body != nil || s.Headers != nil || s.MessageKey != "" {
 			note("body", nil)
 		}
 		for _, put := range [][3]string{{"put", "s", "mine"}, {"redirect", "s", "secret"}, {"take-over", "foreign", "mine"}} {
@@ -228,7 +229,8 @@ func TestOpenAPI(t *testing.T) {
 		served = append(served, route.Method+" "+route.Pattern)
 	}
 	slices.Sort(described)
-	if slices.Sort(served); !slices.Equal(described, served) {
+	slices.Sort(served)
+	if !slices.Equal(described, served) {
 		t.Errorf("described %q, served %q", described, served)
 	}
 	for _, value := range []any{wire.ScheduleSpec{}, wire.Schedule{}, wire.Schedules{}, wire.ScheduleRun{}} {
@@ -240,7 +242,8 @@ func TestOpenAPI(t *testing.T) {
 			}
 		}
 		properties := slices.Sorted(maps.Keys(document.Components.Schemas[typ.Name()].Properties))
-		if slices.Sort(fields); !slices.Equal(fields, properties) {
+		slices.Sort(fields)
+		if !slices.Equal(fields, properties) {
 			t.Errorf("%s has %q, and its schema %q", typ.Name(), fields, properties)
 		}
 	}

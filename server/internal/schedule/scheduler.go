@@ -122,7 +122,8 @@ func (s *Scheduler) lead(ctx context.Context, term uint64, leader <-chan struct{
 			start := time.Now()
 			err := s.reload(ctx)
 			reloadAt = time.Now().Add(min(reloadPause*time.Since(start), commandTimeout))
-			if stale = err != nil; stale && s.leads(ctx, term) {
+			stale = err != nil
+			if stale && s.leads(ctx, term) {
 				s.log.Warn("cannot read the schedules", "error", err)
 				reloadAt = time.Now().Add(retryMin)
 			}

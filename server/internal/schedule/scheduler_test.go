@@ -76,7 +76,8 @@ func TestConsumersSeeEachTick(t *testing.T) {
 		}
 		pushedDues = append(pushedDues, h.Get(wire.HeaderScheduleDue))
 	}
-	if slices.Sort(pushedDues); !slices.Equal(slices.Compact(pushedDues), []string{day + "01:00:00Z", day + "02:00:00Z", day + "03:00:00Z"}) {
+	slices.Sort(pushedDues)
+	if !slices.Equal(slices.Compact(pushedDues), []string{day + "01:00:00Z", day + "02:00:00Z", day + "03:00:00Z"}) {
 		t.Errorf("pushed %q", pushedDues)
 	}
 }

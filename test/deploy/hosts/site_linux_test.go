@@ -94,7 +94,8 @@ func (s *site) fails(script string, texts ...string) string {
 func (s *site) expect(success bool, script string, texts []string) string {
 	s.Helper()
 	out, err := s.try(script)
-	if s.Logf("$ %s\n%s", s.localize(script), out); success != (err == nil) {
+	s.Logf("$ %s\n%s", s.localize(script), out)
+	if success != (err == nil) {
 		s.Fatalf("want success: %t; got %v", success, err)
 	}
 	for _, text := range texts {

@@ -36,7 +36,8 @@ func awaitStream(t *testing.T, s *redistest.Server, n int) (key string, length i
 	t.Helper()
 	harness.Until(t, time.Minute, fmt.Sprint(n, " entries"), func() error {
 		key = s.Do("RANDOMKEY")
-		if length, _ = strconv.Atoi(s.Do("XLEN", key)); length < n {
+		length, _ = strconv.Atoi(s.Do("XLEN", key))
+		if length < n {
 			return fmt.Errorf("%q has %d", key, length)
 		}
 		return nil
@@ -95,7 +96,8 @@ func TestEvictionAndAnUnreadableServerAreNoLoss(t *testing.T) {
 			awaitStream(t, s, 100)
 			fault(s)
 			var got watchReport
-			if r.exits(5, why).report(&got); got.Balance.Lost != 0 || got.Unknown < 50 {
+			r.exits(5, why).report(&got)
+			if got.Balance.Lost != 0 || got.Unknown < 50 {
 				t.Errorf("%+v", got)
 			}
 		})
@@ -152,7 +154,8 @@ func TestFirstInterruptCountsAndSecondAborts(t *testing.T) {
 	awaitStream(t, s, 10)
 	s.Do("ACL", "SETUSER", "default", "-xrange") // so that the reading does not end
 	r.interrupt().awaitText("Reading every message back")
-	if r.interrupt().exits(5, "unknown whether messages are lost"); s.Do("DBSIZE") != "0" {
+	r.interrupt().exits(5, "unknown whether messages are lost")
+	if s.Do("DBSIZE") != "0" {
 		t.Errorf("%s is left", s.Do("RANDOMKEY"))
 	}
 }

@@ -144,7 +144,8 @@ func TestTercetAsSentinelAndAsCluster(t *testing.T) {
 			r.awaitText("fail over now")
 			leader.Kill()
 			var got watchReport
-			if r.exits(0).report(&got); got.Balance.Lost != 0 || got.Unknown != 0 || got.Balance.Acknowledged < 100 {
+			r.exits(0).report(&got)
+			if got.Balance.Lost != 0 || got.Unknown != 0 || got.Balance.Acknowledged < 100 {
 				t.Errorf("%+v", got)
 			}
 		})

@@ -100,7 +100,8 @@ func TestInterruptRemovesTheData(t *testing.T) {
 	valkey := startValkey(t)
 	r := start(t, "bench summary --duration 1m --bytes 1GiB --size 25 --server redis://"+valkey.Addr())
 	awaitStream(t, valkey, 10)
-	if r.interrupt().exits(1, "interrupted"); valkey.Do("DBSIZE") != "0" {
+	r.interrupt().exits(1, "interrupted")
+	if valkey.Do("DBSIZE") != "0" {
 		t.Errorf("%s is left", valkey.Do("RANDOMKEY"))
 	}
 }

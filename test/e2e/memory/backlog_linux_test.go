@@ -110,7 +110,8 @@ func TestFairGroupSeesBehindOneKey(t *testing.T) {
 	q.must(err)
 	q.restart()
 	ds, err := q.receive("0", time.Hour)
-	if q.must(err); len(ds) < 2 || ds[1].ID != id {
+	q.must(err)
+	if len(ds) < 2 || ds[1].ID != id {
 		t.Errorf("the other key's message is not the second of %d", len(ds))
 	}
 }

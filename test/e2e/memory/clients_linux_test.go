@@ -39,7 +39,8 @@ func (c *crowd) fill(n *harness.Node, command string, replies int) string {
 		conn := c.join(n, command, "")
 		for range replies {
 			r, err := resptest.Read(conn.In)
-			if c.must(err); r.Kind == '-' {
+			c.must(err)
+			if r.Kind == '-' {
 				return r.Text
 			}
 		}
@@ -69,7 +70,8 @@ func TestNamesOfManyConnections(t *testing.T) {
 	followers, leader := c.cluster.Followers()
 	refused := func(reply string) {
 		t.Helper()
-		if t.Log(c.names, "names:", reply); c.names < 500_000 || !strings.HasPrefix(reply, "OOM") {
+		t.Log(c.names, "names:", reply)
+		if c.names < 500_000 || !strings.HasPrefix(reply, "OOM") {
 			t.FailNow()
 		}
 	}

@@ -58,7 +58,8 @@ func startCluster(t *testing.T, opts harness.Options, limits ...int64) limited {
 }
 
 func (l limited) must(err error) {
-	if l.Helper(); err != nil {
+	l.Helper()
+	if err != nil {
 		l.Fatal(err)
 	}
 }

@@ -24,7 +24,8 @@ func TestKeyedGroupsOnAFullDisk(t *testing.T) {
 	for g := 1; ; g++ {
 		a := admin.Do(t.Context(), http.MethodPut, fmt.Sprint("/v1/topics/t/groups/", g), nil, strings.NewReader(`{"settings":{"ordered":true}}`))
 		if a.Status != http.StatusOK {
-			if t.Log(g, a); g == 1 || a.Status != http.StatusTooManyRequests {
+			t.Log(g, a)
+			if g == 1 || a.Status != http.StatusTooManyRequests {
 				t.Fatal("want groups while they fit, and then a refusal")
 			}
 			break

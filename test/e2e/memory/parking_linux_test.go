@@ -31,7 +31,8 @@ func TestMillionExpireUndelivered(t *testing.T) {
 		metrics, err := q.cluster.Leader().Metrics()
 		_, value, _ := strings.Cut(metrics, "\ntercet_checkpoint_index ")
 		var index float64
-		if _, _ = fmt.Sscan(value, &index); err == nil && uint64(index) < parked.AppliedIndex {
+		_, _ = fmt.Sscan(value, &index)
+		if err == nil && uint64(index) < parked.AppliedIndex {
 			err = fmt.Errorf("the last is of entry %v", index)
 		}
 		return err

@@ -97,7 +97,8 @@ func TestStateThatIsNotPaged(t *testing.T) {
 			v.want("$1-1", "XADD", "s", "1-1", "f", "v")
 			v.want(":1", "XGROUP", "CREATECONSUMER", "s", "g", "worker")
 			refusal := v.pipeline(50_000, create)
-			if t.Log(refusal); !strings.HasPrefix(refusal, "OOM") {
+			t.Log(refusal)
+			if !strings.HasPrefix(refusal, "OOM") {
 				t.Fatal("no OOM")
 			}
 			v.want("*1", "XREADGROUP", "GROUP", "g", "worker", "STREAMS", "s", ">")
@@ -131,7 +132,8 @@ func TestManyLargeCommandsAtOnce(t *testing.T) {
 		}
 		return err
 	})
-	if l.logPeaks(fmt.Sprint(served.Load(), " served")); served.Load() == 0 {
+	l.logPeaks(fmt.Sprint(served.Load(), " served"))
+	if served.Load() == 0 {
 		t.Error("all were refused")
 	}
 }

@@ -26,7 +26,8 @@ func (v valkey) drain(pop, key string, n, width int) {
 	const count = 20_000
 	for ; n > 0; n -= count {
 		r, err := v.conn.Do(pop, key, strconv.Itoa(count))
-		if v.must(err); r.Text != strconv.Itoa(min(n, count)*width) {
+		v.must(err)
+		if r.Text != strconv.Itoa(min(n, count)*width) {
 			v.Fatalf("%s with %d elements left: %s", pop, n, r.Text)
 		}
 	}

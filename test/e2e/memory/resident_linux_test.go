@@ -38,7 +38,8 @@ func TestConnections(t *testing.T) {
 					served = append(served, c)
 				}
 			}
-			if l.logPeaks(fmt.Sprint(len(served), " connections")); len(served) < descriptors.OfProcess().Port()/4 {
+			l.logPeaks(fmt.Sprint(len(served), " connections"))
+			if len(served) < descriptors.OfProcess().Port()/4 {
 				t.Error("too few were served")
 			}
 			for _, c := range served {
@@ -64,7 +65,8 @@ func TestSmallTopics(t *testing.T) {
 		t.Log(refusal)
 		refusal = v.pipeline(900_000-topics, create)
 	}
-	if t.Log(refusal); !strings.Contains(refusal, "MiB of memory") {
+	t.Log(refusal)
+	if !strings.Contains(refusal, "MiB of memory") {
 		t.Fatal("memory did not fill")
 	}
 	l.restart()
@@ -96,7 +98,8 @@ func TestDocuments(t *testing.T) {
 		}
 		return nil
 	})
-	if t.Log(stored.Load(), "stored"); stored.Load() < 1000 || refused.Load() == 0 {
+	t.Log(stored.Load(), "stored")
+	if stored.Load() < 1000 || refused.Load() == 0 {
 		t.Fatal(refused.Load(), "refused")
 	}
 	l.restart()

@@ -104,7 +104,8 @@ func (m *model) apply(r *release, prune bool) {
 			other.pruned, other.busy = true, m.now
 		}
 	}
-	if m.deployments = append(m.deployments, d); prune {
+	m.deployments = append(m.deployments, d)
+	if prune {
 		clear(d.subscriptions)
 	}
 	for topic, file := range r.files {
@@ -207,11 +208,13 @@ func (m *model) settle() {
 
 func (m *model) push(x *message, to address) {
 	code := m.hosts[to.host]
-	if x.pushed = true; code.files[x.topic] != to.file {
+	x.pushed = true
+	if code.files[x.topic] != to.file {
 		m.park(x)
 		return
 	}
-	if x.state, x.runs = acknowledged, append(x.runs, code.name); x.poison && len(x.runs) == 1 {
+	x.state, x.runs = acknowledged, append(x.runs, code.name)
+	if x.poison && len(x.runs) == 1 {
 		m.park(x)
 	}
 	if code.pin != x.from {

@@ -99,7 +99,8 @@ func (m *month) act() {
 	previous, next := m.current, oneOf(m, m.releases[max(len(m.releases)-3, 0):]...)
 	m.traffic(previous)
 	if !m.chance(4) {
-		if next = m.build(); m.pinned && m.chance(3) { // its traffic comes before its manifest
+		next = m.build()
+		if m.pinned && m.chance(3) { // its traffic comes before its manifest
 			m.publish(next, "orders", 0, false)
 		}
 	}
@@ -109,7 +110,8 @@ func (m *month) act() {
 		m.deploy(next, true)
 	}
 	for range 2 {
-		if m.wait(oneOf(m, 0, 1, 2, 30)); m.chance(2) {
+		m.wait(oneOf(m, 0, 1, 2, 30))
+		if m.chance(2) {
 			m.traffic(previous)
 		}
 	}
@@ -143,12 +145,15 @@ func (m *month) build() *release {
 		}
 	}
 	if old := m.current; old != nil {
-		if r.files["orders"], r.groups["orders"] = old.files["orders"], old.groups["orders"]; m.chance(3) {
-			if r.files["orders"] = fmt.Sprint("orders", n); m.pinned && !m.chance(3) {
+		r.files["orders"], r.groups["orders"] = old.files["orders"], old.groups["orders"]
+		if m.chance(3) {
+			r.files["orders"] = fmt.Sprint("orders", n)
+			if m.pinned && !m.chance(3) {
 				r.groups["orders"] = groupOf(r.files["orders"])
 			}
 		}
-		if r.host = oneOf(m, n, n, old.host, m.releases[max(n-2, 0)].host); !m.pinned {
+		r.host = oneOf(m, n, n, old.host, m.releases[max(n-2, 0)].host)
+		if !m.pinned {
 			r.host, r.pin = 0, old.pin
 		}
 	}
@@ -306,7 +311,8 @@ func (m *month) compareMessages() error {
 	for _, topic := range topics {
 		for _, g := range call[wire.Groups](m, "GET", "/v1/topics/"+topic+"/groups", "").Groups {
 			got := map[string]uint64{waiting: g.Depth, parked: uint64(g.Parked), acknowledged: g.Acknowledged}
-			if maps.Copy(got, g.LostByReason); topic == "reports" {
+			maps.Copy(got, g.LostByReason)
+			if topic == "reports" {
 				got[acknowledged] -= uint64(len(m.shop.ticks))
 			}
 			maps.DeleteFunc(got, func(_ string, n uint64) bool { return n == 0 })
@@ -333,7 +339,8 @@ func (m *month) compareSubscriptions() error {
 		}
 		switch quiet := m.now - d.busy; {
 		case d.pruned && len(want) > 0 && len(got) == 0 && quiet >= quietPeriod:
-			if clear(d.subscriptions); quiet < day && d.hosting < m.now {
+			clear(d.subscriptions)
+			if quiet < day && d.hosting < m.now {
 				m.cli("subscription drain " + d.id)
 			}
 			m.seen["retired"]++

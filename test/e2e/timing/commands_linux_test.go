@@ -32,7 +32,8 @@ func (s side) exchange(request []byte, replies int) {
 	err := s.conn.Send(request)
 	for ; replies > 0 && err == nil; replies-- {
 		var reply resptest.Reply
-		if reply, err = resptest.Read(s.conn.In); reply.Kind == '-' {
+		reply, err = resptest.Read(s.conn.In)
+		if reply.Kind == '-' {
 			s.b.Errorf("%s: %.80q: %s", s.name, request, reply.Text)
 		}
 	}

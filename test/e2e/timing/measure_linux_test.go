@@ -75,7 +75,8 @@ func report(b *testing.B, base string, rows []row) {
 	if err := w.Flush(); err != nil {
 		b.Error(err)
 	}
-	if b.ReportMetric(0, "ns/op"); len(rows) > 0 {
+	b.ReportMetric(0, "ns/op")
+	if len(rows) > 0 {
 		b.ReportMetric(rows[0].ratio(), "worst")
 		b.ReportMetric(rows[len(rows)/2].ratio(), "median")
 	}

@@ -102,7 +102,8 @@ func (s *subject) publish(n int, header func(i int) map[string]string) (ids []st
 func (s *subject) settle(n int, request string) {
 	for n > 0 {
 		deliveries, a := s.client.Receive(s.b.Context(), harness.Receive{Topic: "t", Group: "g", Max: min(n, 10), Visibility: time.Minute})
-		if n -= len(deliveries); len(deliveries) == 0 {
+		n -= len(deliveries)
+		if len(deliveries) == 0 {
 			s.b.Fatal(a)
 		}
 		var handles []string
@@ -151,7 +152,8 @@ func BenchmarkOperations(b *testing.B) {
 			if !selected.MatchString(c.name) {
 				continue
 			}
-			if s.do(c.commands...); b.Failed() { // the other cases still show their errors
+			s.do(c.commands...)
+			if b.Failed() { // the other cases still show their errors
 				continue
 			}
 			cost := s.cost(b, func(n int) {

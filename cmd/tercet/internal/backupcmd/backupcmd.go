@@ -157,7 +157,8 @@ func (a *app) list() *cobra.Command {
 			for _, m := range all {
 				out := summarize(m)
 				row := []string{m.ID(), cli.SizeText(m.Size()), m.Node, m.Cluster, m.Version, strconv.FormatBool(m.Encryption != nil)}
-				if out.Set = setOf[m.ID()]; m.Cell != nil {
+				out.Set = setOf[m.ID()]
+				if m.Cell != nil {
 					row = append(row, strconv.Itoa(*m.Cell), cmp.Or(out.Set, "-"))
 				} else if withCells {
 					row = append(row, "-", "-")

@@ -120,7 +120,8 @@ func (a *app) openPorts(ctx context.Context, o *summaryFlags, plan *compare.Plan
 		if plan.Beside == nil && login == (bench.Login{}) {
 			return closePorts, nil
 		}
-		if valkey = http.ValkeyPort(login); valkey == nil {
+		valkey = http.ValkeyPort(login)
+		if valkey == nil {
 			return closePorts, cli.WithExit(cli.ExitPrecondition, errors.New("the cluster's status shows no Valkey port; name it as in --server rediss://HOST:6379"))
 		}
 	}

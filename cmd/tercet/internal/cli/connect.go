@@ -196,7 +196,8 @@ func (c *Connection) newClient(a *App, serversName string) (*api.Client, error) 
 func (c *Connection) useLocalNode(token string) string {
 	var node containernode.Node
 	if slices.Equal(c.servers, localServers) {
-		if node = containernode.Await(append([]string{imageServer}, localServers...)); node.URL != "" {
+		node = containernode.Await(append([]string{imageServer}, localServers...))
+		if node.URL != "" {
 			c.servers = []string{node.URL}
 		}
 	} else {

@@ -229,7 +229,8 @@ func settingValue(f *pflag.Flag, node *yaml.Node) (string, error) {
 	for _, item := range listOf(node) {
 		pairs := []*yaml.Node{nil, item}
 		if item.Kind == yaml.MappingNode {
-			if pairs = item.Content; !strings.Contains(placeholder, "=") {
+			pairs = item.Content
+			if !strings.Contains(placeholder, "=") {
 				return "", fmt.Errorf("want a list of %s, such as [a, b]", placeholder)
 			}
 		}

@@ -98,7 +98,8 @@ func (p *planner) checkApplication(ctx context.Context) error {
 // record stores the application's deployments and routes, unless skip is set.
 func (p *planner) record(ctx context.Context, prune, skip bool) error {
 	a := p.application
-	if a.Prune = prune; skip || a.Source == "" {
+	a.Prune = prune
+	if skip || a.Source == "" {
 		return nil
 	}
 	return p.cl.RecordApplication(ctx, a, false)

@@ -205,7 +205,8 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 	if m.Source == "" && prune {
 		return want, fmt.Errorf("%s has no \"source: NAME\", which --prune needs to find the file's own subscriptions", file)
 	}
-	if want.defaultSource = "apply"; !stdin {
+	want.defaultSource = "apply"
+	if !stdin {
 		want.defaultSource = "apply:" + filepath.Base(file)
 	}
 	source := cmp.Or(m.Source, want.defaultSource)

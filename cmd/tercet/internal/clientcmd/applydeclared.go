@@ -99,7 +99,8 @@ func (p *planner) checkKeptGroup(ctx context.Context, c *settingsChange) error {
 // A manifest that has none of its source's topics may be another application's, and leaves them alone.
 func (p *planner) planRemoved(ctx context.Context) error {
 	topics := slices.Sorted(maps.Keys(p.declared.own))
-	if p.forgets = p.prune && (slices.ContainsFunc(topics, p.usesTopic) || p.keepsStoredTopic()); !p.forgets {
+	p.forgets = p.prune && (slices.ContainsFunc(topics, p.usesTopic) || p.keepsStoredTopic())
+	if !p.forgets {
 		return nil
 	}
 	for _, topic := range topics {
@@ -114,7 +115,8 @@ func (p *planner) planRemoved(ctx context.Context) error {
 			if err := p.planSettings(ctx, &c); err != nil {
 				return err
 			}
-			if maps.Copy(c.given, c.deferred); c.Change == "changed" {
+			maps.Copy(c.given, c.deferred)
+			if c.Change == "changed" {
 				p.removed = append(p.removed, c)
 			}
 		}
@@ -160,10 +162,14 @@ func (p *planner) declarationOf(topic string, done bool) wire.Declaration {
 		if !done {
 			maps.Copy(named, settingsOf(old, c.Group))
 		}
-		if maps.Copy(named, c.named); c.Group == "" {
+		maps.Copy(named, c.named)
+		if c.Group == "" {
 			d.Settings = named
-		} else if d.Groups[c.Group] = named; c.alias != "" {
-			d.Aliases[c.alias] = c.Group
+		} else {
+			d.Groups[c.Group] = named
+			if c.alias != "" {
+				d.Aliases[c.alias] = c.Group
+			}
 		}
 	}
 	maps.DeleteFunc(d.Aliases, func(name, group string) bool {

@@ -78,7 +78,8 @@ func (p *planner) planPollingGroup(ctx context.Context, c *settingsChange) (find
 	for _, other := range others {
 		finished, listErr := p.countFinished(ctx, c, &other)
 		if listErr != nil { // as for a token without the scope receive
-			if finished = estimateFinished(&topic, &other); finished == "" {
+			finished = estimateFinished(&topic, &other)
+			if finished == "" {
 				err = listErr
 			}
 		}
@@ -105,7 +106,8 @@ func (p *planner) unlistedGroups(ctx context.Context, topic string) (groups []wi
 				groups = append(groups, g)
 			}
 		}
-		if after = page.Next; after == "" || err != nil {
+		after = page.Next
+		if after == "" || err != nil {
 			return groups, err
 		}
 	}

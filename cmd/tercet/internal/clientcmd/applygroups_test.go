@@ -83,7 +83,8 @@ func TestPollingGroupWithFailedReads(t *testing.T) {
 	without := func(route string, status int) site {
 		limited := s
 		limited.url = serveApp(t, func(w http.ResponseWriter, r *http.Request) {
-			if r.Close = true; strings.HasSuffix(r.URL.Path, route) {
+			r.Close = true
+			if strings.HasSuffix(r.URL.Path, route) {
 				w.WriteHeader(status)
 			} else {
 				httputil.NewSingleHostReverseProxy(node).ServeHTTP(w, r)

@@ -44,7 +44,8 @@ func ReadLocalManifest(file, triggers, deployment string, getenv func(string) (s
 	removeKeys(root, "source", "strict", "handOver")
 	subscriptions, entries := valueOf(root, "subscriptions"), valueOf(root, "vercel")
 	local.HasSubscriptions = len(subscriptions.Content)+len(entries.Content) > 0
-	if removeKeys(root, "subscriptions"); triggers == "" {
+	removeKeys(root, "subscriptions")
+	if triggers == "" {
 		removeKeys(root, "vercel")
 	} else {
 		for _, s := range subscriptions.Content {

@@ -171,7 +171,8 @@ func (p *planner) checkSubscriptions(ctx context.Context) ([]wire.Subscription, 
 func (p *planner) planNewGroups(ctx context.Context, s *wire.Subscription, item manifestItem) {
 	for _, t := range p.topicsOf(ctx, s.Topic) {
 		if c := p.planned(t.Name, s.ConsumerGroup); c != nil {
-			if c.start.At = cmp.Or(c.givenStart, s.Start); s.Start != "" && s.Start != c.start.At {
+			c.start.At = cmp.Or(c.givenStart, s.Start)
+			if s.Start != "" && s.Start != c.start.At {
 				item.warn(p.warn, fmt.Sprintf("start does not apply to the group in line %d, which has its own", c.item.line))
 			}
 		} else if t.Settings.DropAcknowledged {
@@ -258,7 +259,8 @@ func (p *planner) planSchedules(ctx context.Context) ([]scheduleChange, error) {
 	}
 	unwanted := map[string]wire.Schedule{}
 	for _, s := range existing {
-		if unwanted[s.Name] = s; s.Source == p.source {
+		unwanted[s.Name] = s
+		if s.Source == p.source {
 			p.storedSchedules = append(p.storedSchedules, s)
 		}
 	}
@@ -266,7 +268,8 @@ func (p *planner) planSchedules(ctx context.Context) ([]scheduleChange, error) {
 	for i := range plan {
 		c := &plan[i]
 		old, exists := unwanted[c.Schedule]
-		if delete(unwanted, c.Schedule); exists {
+		delete(unwanted, c.Schedule)
+		if exists {
 			if err := p.checkOwner(c.item, old.Source, "rename yours"); err != nil {
 				return nil, err
 			}

@@ -61,7 +61,8 @@ func (p *planner) execute(ctx context.Context, schedules []scheduleChange, dryRu
 		return err
 	}
 	for _, c := range slices.Backward(p.settings) { // a topic resumes after its groups are complete
-		if c.given = c.deferred; len(c.given) > 0 && !dryRun {
+		c.given = c.deferred
+		if len(c.given) > 0 && !dryRun {
 			if err := c.apply(ctx, p.cl); err != nil {
 				return err
 			}

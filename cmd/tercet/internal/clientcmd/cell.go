@@ -259,7 +259,8 @@ func (a *app) awaitDrained(ctx context.Context, cl *api.Client, id int) (wire.Ce
 			}
 		default:
 			c := all.Cells[at]
-			if seen = true; c.OpenTopics+c.DrainingTopics == 0 {
+			seen = true
+			if c.OpenTopics+c.DrainingTopics == 0 {
 				return c, nil
 			}
 			lines = []string{fmt.Sprintf("cell %d: topics to move: %d; topics with older messages or idempotency keys: %d", id, c.OpenTopics, c.DrainingTopics)}
@@ -274,7 +275,8 @@ func (a *app) awaitDrained(ctx context.Context, cl *api.Client, id int) (wire.Ce
 				a.Note("%s", line)
 			}
 		}
-		if reported = lines; !syncutil.Sleep(ctx, cellPollInterval) {
+		reported = lines
+		if !syncutil.Sleep(ctx, cellPollInterval) {
 			return wire.Cell{}, fmt.Errorf("%w; the drain continues", context.Cause(ctx))
 		}
 	}

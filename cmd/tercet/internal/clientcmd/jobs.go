@@ -63,7 +63,8 @@ func printJobQueues(w io.Writer, queues []wire.JobQueue) error {
 	for _, q := range queues {
 		oldest := "-"
 		if q.OldestSeconds != nil && *q.OldestSeconds > 0 {
-			if oldest = (time.Duration(*q.OldestSeconds) * time.Second).String(); q.OldestIsMinimum {
+			oldest = (time.Duration(*q.OldestSeconds) * time.Second).String()
+			if q.OldestIsMinimum {
 				oldest = ">=" + oldest
 			}
 		}

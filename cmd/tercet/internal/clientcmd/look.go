@@ -100,7 +100,8 @@ func printPages[T any](a *app, most int, none string, show func(*T) error, next 
 				return err
 			}
 		}
-		if shown += len(page); !more {
+		shown += len(page)
+		if !more {
 			break
 		}
 	}

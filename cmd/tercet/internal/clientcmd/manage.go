@@ -158,7 +158,8 @@ func (a *app) topicCommand() *cobra.Command {
 						return err
 					}
 					all = append(all, page.Topics...)
-					if after = page.Next; after == "" {
+					after = page.Next
+					if after == "" {
 						break
 					}
 				}
@@ -313,7 +314,8 @@ func (a *app) groupCommand() *cobra.Command {
 						return err
 					}
 					all = append(all, page.Groups...)
-					if after = page.Next; after == "" {
+					after = page.Next
+					if after == "" {
 						break
 					}
 				}

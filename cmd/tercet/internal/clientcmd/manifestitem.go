@@ -69,7 +69,8 @@ func (m manifestItem) settings(table settings.Table) (api.Settings, error) {
 		if err == nil {
 			err = s.Check(v)
 		}
-		if given[s.Name] = s.JSON(v); err != nil {
+		given[s.Name] = s.JSON(v)
+		if err != nil {
 			invalid.Add(m.errorf("%w", err))
 		}
 	}

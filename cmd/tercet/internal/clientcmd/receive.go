@@ -276,7 +276,8 @@ func (r *receiver) fail(err error) {
 func (r *receiver) claim(n int64) int {
 	for {
 		left := r.left.Load()
-		if n = min(n, left); n <= 0 {
+		n = min(n, left)
+		if n <= 0 {
 			return 0
 		}
 		if r.left.CompareAndSwap(left, left-n) {
@@ -473,7 +474,8 @@ func (r *receiver) showAll(ctx context.Context, messages []*api.Delivery) (n int
 		if err := r.show(d); err != nil {
 			return n, err
 		}
-		if n++; time.Since(last) >= acknowledgeAfter {
+		n++
+		if time.Since(last) >= acknowledgeAfter {
 			acknowledge()
 		}
 	}

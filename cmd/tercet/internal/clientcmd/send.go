@@ -280,7 +280,8 @@ func sniff(body []byte) string {
 // normalizeJSON returns a JSON body as UTF-8 without a byte order mark. Any other body is opaque and stays as it is.
 func normalizeJSON(body []byte, contentType string) ([]byte, error) {
 	media, _, _ := strings.Cut(strings.ToLower(contentType), ";")
-	if media = strings.TrimSpace(media); media != "" && media != "application/json" && !strings.HasSuffix(media, "+json") {
+	media = strings.TrimSpace(media)
+	if media != "" && media != "application/json" && !strings.HasSuffix(media, "+json") {
 		return body, nil
 	}
 	text, err := io.ReadAll(userfile.NewReader(bytes.NewReader(body)))

@@ -187,7 +187,8 @@ func (s *lineSender) read(ctx context.Context, in io.Reader, lines chan<- line) 
 			key, problem := s.check(number, body, tooLong)
 			var messageKey string
 			if problem == nil && s.messageKeyField != "" {
-				if messageKey, problem = fieldText(body, s.messageKeyField, "--message-key-field"); problem == nil {
+				messageKey, problem = fieldText(body, s.messageKeyField, "--message-key-field")
+				if problem == nil {
 					problem = validHeaderKey("a message key", messageKey)
 				}
 			}

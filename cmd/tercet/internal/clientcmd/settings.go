@@ -51,7 +51,8 @@ func (f settingFlag) Set(text string) (err error) {
 		v.Names = []string{text}
 	case s.Type == settings.Seconds:
 		var t wholeTime
-		if err = t.Set(text); t < 0 {
+		err = t.Set(text)
+		if t < 0 {
 			err = errors.New("want a time that is not negative")
 		}
 		v.N = uint64(t)

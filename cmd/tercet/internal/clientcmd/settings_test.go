@@ -129,7 +129,8 @@ func TestAddedSetting(t *testing.T) {
 		{"sped: 20/s", "did you mean speed", false}, {"speed: fast", "speed", false}, {"gears: 7", "gears", false}, {"future: true", "future", false},
 	} {
 		code, output := apply(step.members)
-		if has(output, step.want); (code == 0) != step.ok {
+		has(output, step.want)
+		if (code == 0) != step.ok {
 			t.Errorf("%s: exit code %d", step.members, code)
 		}
 	}

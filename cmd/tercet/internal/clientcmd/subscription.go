@@ -324,7 +324,8 @@ a subscription that is created again resumes where this one stopped.`, `
 				if err := cl.DeleteSubscription(ctx, id); err != nil {
 					return err
 				}
-				if a.Note("deleted %s", id); left != "" {
+				a.Note("deleted %s", id)
+				if left != "" {
 					a.Note("WARNING: %s", left)
 				}
 			}

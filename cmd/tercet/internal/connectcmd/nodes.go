@@ -49,7 +49,8 @@ func chooseNodes(nodes, servers []string, secured *tls.Config) (o connector.Opti
 // parseNode reads one address. Without a scheme, it uses TLS if there is a CA or a certificate.
 func parseNode(text string, secured bool) (addr string, wantsTLS bool, _ error) {
 	if !strings.Contains(text, "://") {
-		if text = "redis://" + text; secured {
+		text = "redis://" + text
+		if secured {
 			text = strings.Replace(text, "redis", "rediss", 1)
 		}
 	}

@@ -236,7 +236,8 @@ func (a *app) dev(ctx context.Context, o devOptions) error {
 		}
 		if errors.Is(err, local.ErrToken) {
 			a.Note("the nodes are ready at %s and the next two ports; %v: set TERCET_TOKEN for more", cluster.Nodes[0].HTTP, err)
-			if err = nil; o.addCells && o.cells > 1 {
+			err = nil
+			if o.addCells && o.cells > 1 {
 				a.Note("no cell was added: that needs a token with the admin scope")
 			}
 		} else if err == nil {

@@ -52,7 +52,8 @@ ranges:
 				ports[i] = r.first + (step+i/r.each)*devPortStep + i%r.each
 			}
 			if !slices.ContainsFunc(ports, unusable) {
-				if chosen = append(chosen, ports...); step > 0 {
+				chosen = append(chosen, ports...)
+				if step > 0 {
 					flags = append(flags, r.flag, strconv.Itoa(ports[0]))
 				}
 				continue ranges

@@ -67,7 +67,8 @@ func (c *copier) reader(db *database, s *side, key string, emit func(element) er
 func (c *copier) digest(ctx context.Context, db *database, s *side, key string, warn func(string)) (d digest, err error) {
 	r := c.reader(db, s, key, func(e element) error { d.add(e); return nil })
 	var left []string
-	if r.warn = warn; warn != nil {
+	r.warn = warn
+	if warn != nil {
 		r.leftOut = func(what string) { left = append(left, what) }
 	}
 	d.header, err = r.read(ctx)

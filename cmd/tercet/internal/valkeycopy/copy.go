@@ -228,7 +228,8 @@ func (c *copier) warn(s *side, key, text string) {
 
 func (c *copier) differ(count *int64, s *side, key, kind string) {
 	c.update(func() {
-		if *count++; *count <= examplesMax {
+		*count++
+		if *count <= examplesMax {
 			c.report.Differences = append(c.report.Differences, Difference{s.database, strconv.Quote(key), kind})
 		}
 	})

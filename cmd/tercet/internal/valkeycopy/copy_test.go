@@ -82,7 +82,8 @@ func startShards(t *testing.T, ranges ...string) *server {
 	for i, slots := range ranges {
 		bus := freePort(t)
 		node := startValkey(t, "--cluster-enabled", "yes", "--cluster-port", bus, "--repl-diskless-sync-delay", "0", "--repl-ping-replica-period", "1")
-		if nodes = append(nodes, node); slots != "" {
+		nodes = append(nodes, node)
+		if slots != "" {
 			node.run("CLUSTER ADDSLOTSRANGE "+slots, fmt.Sprint("CLUSTER SET-CONFIG-EPOCH ", i+1))
 		}
 		for _, other := range nodes[:i] {

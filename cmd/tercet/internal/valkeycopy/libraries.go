@@ -98,7 +98,8 @@ func (c *copier) copyLibraries(ctx context.Context, db *database) error {
 	if !declined(err) {
 		return err
 	}
-	if report.Unequal = want.names(); len(want) > 0 {
+	report.Unequal = want.names()
+	if len(want) > 0 {
 		c.warnf("function libraries not copied: %v", err)
 	}
 	return nil
@@ -130,7 +131,8 @@ func (c *copier) reconcileLibraries(ctx context.Context, shard valkey.DedicatedC
 			case c.Replace:
 				args = []string{"LOAD", "REPLACE", want[name]}
 			}
-			if refusals[name] = function(ctx, shard, args...).Error(); refusals[name] == nil {
+			refusals[name] = function(ctx, shard, args...).Error()
+			if refusals[name] == nil {
 				written[name] = true
 				addName(done, name)
 			} else if !declined(refusals[name]) {

@@ -48,7 +48,8 @@ func (s *side) forEachKey(ctx context.Context, match string, scanned func(int), 
 					})
 				}
 			}
-			if cursor = page.Cursor; match != "" && cursor != 0 {
+			cursor = page.Cursor
+			if match != "" && cursor != 0 {
 				scanned(scanCount)
 			} else {
 				scanned(len(page.Elements))

@@ -38,7 +38,8 @@ func connect(ctx context.Context, name string, target gateway.Target) (*side, er
 	s := &side{name: name, database: target.Database, target: target, upstream: upstream, window: newWindow()}
 	err = s.use(func(c valkey.Client) error {
 		// HELLO needs no permission, unlike INFO.
-		if s.cluster = c.Mode() == valkey.ClientModeCluster; !s.cluster {
+		s.cluster = c.Mode() == valkey.ClientModeCluster
+		if !s.cluster {
 			hello, err := c.Do(ctx, c.B().Hello().Build()).AsMap()
 			if err != nil && !isRefusal(err) {
 				return err
@@ -47,7 +48,8 @@ func connect(ctx context.Context, name string, target gateway.Target) (*side, er
 		}
 		err := c.Do(ctx, c.B().Arbitrary("TERCET", "HELP").Build()).Error()
 		// Other servers do not know the command, whatever the user's permissions.
-		if s.tercet = err == nil || refusedWith(err, "NOPERM"); isRefusal(err) {
+		s.tercet = err == nil || refusedWith(err, "NOPERM")
+		if isRefusal(err) {
 			return nil
 		}
 		return err

@@ -99,7 +99,8 @@ func (c *copier) transfer(ctx context.Context, db *database, key string, overwri
 		}
 	}()
 	r := c.reader(db, db.from, key, func(e element) error {
-		if w.add(e); !w.full() {
+		w.add(e)
+		if !w.full() {
 			return nil
 		}
 		if !large {

@@ -315,12 +315,15 @@ func (s *selector) setCommands(allow bool, what string) error {
 		if list, ok = command.InCategory(name); !ok {
 			return errUnknown
 		}
-	} else if list = command.WithSubcommands(what); list == nil {
-		if !allow {
-			return errUnknown
-		}
-		if err := s.allowFirstArg(what); err != nil {
-			return err
+	} else {
+		list = command.WithSubcommands(what)
+		if list == nil {
+			if !allow {
+				return errUnknown
+			}
+			if err := s.allowFirstArg(what); err != nil {
+				return err
+			}
 		}
 	}
 	for _, id := range list {

@@ -97,7 +97,8 @@ func (g *Group) Others(op Op, args ...[]byte) ([]Item, error) {
 		next := ""
 		for _, response := range responses {
 			items, more := decodePage(response)
-			if page = append(page, items...); more {
+			page = append(page, items...)
+			if more {
 				if after := items[len(items)-1].Key + "\x00"; next == "" || after < next {
 					next = after
 				}
@@ -129,7 +130,8 @@ func (g *Group) Serve(payload []byte) []byte {
 		if it.Key < from {
 			continue
 		}
-		if size += len(it.Key) + len(it.Value); size > PageBytes && len(response) > 1 {
+		size += len(it.Key) + len(it.Value)
+		if size > PageBytes && len(response) > 1 {
 			response[0] = 1
 			break
 		}

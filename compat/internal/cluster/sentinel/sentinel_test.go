@@ -51,7 +51,8 @@ func TestEvents(t *testing.T) {
 		Configured: []string{"mymaster"},
 		Status:     func() raft.Status { return st },
 		Publish: func(e *Event, names []string, _ string) {
-			if events += e.Channel + " " + e.node.ID + ","; e.Channel == switchChannel {
+			events += e.Channel + " " + e.node.ID + ","
+			if e.Channel == switchChannel {
 				events += fmt.Sprint(names, e.master.ID, ",")
 			}
 		},
@@ -77,7 +78,8 @@ func TestEvents(t *testing.T) {
 		{st: isolated, want: "dismiss"},
 		{st: status("n2", raft.Healthy), want: "+switch-master n3,[jobs mymaster]n2,+slave n1,+slave n3,-sdown n1,"},
 	} {
-		if st, events, now = x.st, "", now.Add(isolatedAfter); x.use != "" {
+		st, events, now = x.st, "", now.Add(isolatedAfter)
+		if x.use != "" {
 			s.Use(x.use)
 		}
 		if polls := s.step(&f, now) == pollEvery; events != x.want || polls != (leader(&st) == nil) {
@@ -119,7 +121,8 @@ func TestNamesAreBounded(t *testing.T) {
 
 func TestNameWithSpacesGetsNoEvents(t *testing.T) {
 	s := new(Sentinel)
-	if s.Use("mymaster old 1 new 2"); len(s.usedNames()) > 0 {
+	s.Use("mymaster old 1 new 2")
+	if len(s.usedNames()) > 0 {
 		t.Error(s.usedNames())
 	}
 }

@@ -39,7 +39,8 @@ func FinishDelivery(cmd proto.Command, r *proto.Result, began time.Time, apply f
 		if page.Code != errs.OK {
 			return
 		}
-		if r.Count = page.Count; page.Stream != nil {
+		r.Count = page.Count
+		if page.Stream != nil {
 			r.Stream.Entries = append(r.Stream.Entries, page.Stream.Entries...)
 		}
 	}
@@ -60,7 +61,8 @@ func finishReadGroup(cmd *proto.StreamReadGroup, r *proto.Result, began time.Tim
 		}
 		for read.Cut && r.Count == 0 {
 			rest, n := *cmd, len(read.Entries)
-			if rest.Count = min(total, cmp.Or(cmd.Count, math.MaxUint64)-uint64(n)); rest.Count == 0 {
+			rest.Count = min(total, cmp.Or(cmd.Count, math.MaxUint64)-uint64(n))
+			if rest.Count == 0 {
 				break
 			}
 			if n > 0 && !p.New {
@@ -70,7 +72,8 @@ func finishReadGroup(cmd *proto.StreamReadGroup, r *proto.Result, began time.Tim
 			}
 			rest.Streams, rest.RestMiB = []proto.StreamPosition{p}, 0
 			page := apply(&rest)
-			if read.Cut = page.Count > 0; page.Code != errs.OK {
+			read.Cut = page.Count > 0
+			if page.Code != errs.OK {
 				r.Count = 1
 			} else if page.Given() > 0 {
 				read.Entries = append(read.Entries, page.Stream.Reads[0].Entries...)

@@ -29,7 +29,8 @@ func TestHistoryReadThatCannotBeFinishedIsAnError(t *testing.T) {
 			return proto.Result{Code: errs.Overloaded}
 		})
 		var w resp.Buffer
-		if op.Format(&w, &r, nil); !bytes.HasSuffix(w.B, []byte(want)) {
+		op.Format(&w, &r, nil)
+		if !bytes.HasSuffix(w.B, []byte(want)) {
 			t.Errorf("with a failure after entry %d: %q", failAfter, w.B)
 		}
 	}

@@ -138,7 +138,8 @@ func parseRangeEnd(b []byte) (proto.StreamID, string) {
 
 // parseRange parses both bounds of a range of stream IDs. It returns the error text, if any.
 func parseRange(from, to []byte) (start, end proto.StreamID, text string) {
-	if start, text = parseRangeStart(from); text == "" {
+	start, text = parseRangeStart(from)
+	if text == "" {
 		end, text = parseRangeEnd(to)
 	}
 	return start, end, text

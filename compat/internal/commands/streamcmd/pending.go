@@ -120,7 +120,8 @@ func buildXAutoClaim(_ *Parser, a [][]byte) (operation.Op, error) {
 	}
 	cmd.MinIdle = max(n, 0)
 	var text string
-	if cmd.Start, text = parseRangeStart(a[5]); text != "" {
+	cmd.Start, text = parseRangeStart(a[5])
+	if text != "" {
 		return fail(text)
 	}
 	for i := 6; i < len(a); i++ {
@@ -183,7 +184,8 @@ func buildXPending(_ *Parser, a [][]byte) (operation.Op, error) {
 		return fail(argv.ErrNotInteger)
 	}
 	var text string
-	if sq.Start, sq.End, text = parseRange(a[at], a[at+1]); text != "" {
+	sq.Start, sq.End, text = parseRange(a[at], a[at+1])
+	if text != "" {
 		return fail(text)
 	}
 	if at+3 < len(a) {
@@ -270,7 +272,8 @@ func parseNack(cmd *proto.StreamNack, a [][]byte) (text string) {
 		more := i+1 < len(a)
 		switch opt := a[i]; {
 		case more && command.Is(opt, "ids"):
-			if ids, text = countedIDs(a[i:], "ERR numids must be a positive integer", "ERR number of IDs doesn't match numids"); text != "" {
+			ids, text = countedIDs(a[i:], "ERR numids must be a positive integer", "ERR number of IDs doesn't match numids")
+			if text != "" {
 				return text
 			}
 			i += 1 + len(ids)

@@ -38,7 +38,8 @@ func parseRead(a [][]byte, name, newID string) (r readArgs, text string) {
 		switch opt := a[i]; {
 		case more > 0 && command.Is(opt, "block"):
 			i++
-			if r.block, text = parseBlock(a[i]); text != "" {
+			r.block, text = parseBlock(a[i])
+			if text != "" {
 				return r, text
 			}
 		case more > 0 && command.Is(opt, "count"):

@@ -43,7 +43,8 @@ func parseRemoval(a [][]byte) (refs proto.RefPolicy, ids [][]byte, text string) 
 	for i := 0; i < len(a); i++ {
 		switch {
 		case i+1 < len(a) && command.Is(a[i], "ids"):
-			if ids, text = countedIDs(a[i:], "ERR Number of IDs must be a positive integer", "ERR The `numids` parameter must match the number of arguments"); text != "" {
+			ids, text = countedIDs(a[i:], "ERR Number of IDs must be a positive integer", "ERR The `numids` parameter must match the number of arguments")
+			if text != "" {
 				return refs, nil, text
 			}
 			i += 1 + len(ids)

@@ -37,10 +37,12 @@ func (parser *Parser) parseSettings(a [][]byte, table settings.Table, holder any
 		if want != "" {
 			return nil, "ERR the value of '" + s.Valkey + "' must be " + want
 		}
-		if failure = parser.Cluster.NeedLevel(s.Valkey, s.Level); failure != "" {
+		failure = parser.Cluster.NeedLevel(s.Valkey, s.Level)
+		if failure != "" {
 			return nil, failure
 		}
-		if s.Set(holder, v); !slices.Contains(named, s) {
+		s.Set(holder, v)
+		if !slices.Contains(named, s) {
 			named = append(named, s)
 		}
 	}
@@ -66,7 +68,8 @@ func parseSetting(s *settings.Setting, text []byte) (v settings.Value, want stri
 			low, high = 0, s.ValkeyMax
 		}
 		n, ok := resp.ParseInt(text)
-		if v.N = uint64(n); !ok || n < 0 || v.N > high || n > 0 && v.N < low {
+		v.N = uint64(n)
+		if !ok || n < 0 || v.N > high || n > 0 && v.N < low {
 			want = "a whole number from " + strconv.FormatInt(int64(low), 10) + " to " + strconv.FormatInt(int64(high), 10)
 		}
 	default:

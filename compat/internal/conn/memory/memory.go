@@ -131,7 +131,8 @@ func (m *Client) ReserveUnknown(held *int64, least int64) (unbounded bool, _ err
 	now, cancel := context.WithCancel(m.open)
 	cancel()
 	excess := m.budgets.large.Limit() + 1
-	if unbounded = m.account.Acquire(now, excess); unbounded {
+	unbounded = m.account.Acquire(now, excess)
+	if unbounded {
 		*held += excess
 	}
 	return unbounded, nil

@@ -39,7 +39,8 @@ func planAll(input string, runner bool) (plan string) {
 		if step.Before == Wait && s.InFlight {
 			plan += "|"
 		}
-		if plan += string("RSTP"[step.Route]); step.Sync {
+		plan += string("RSTP"[step.Route])
+		if step.Sync {
 			plan += "!"
 		}
 		s.InFlight = !step.Sync && (step.Route != Read || s.InFlight && step.Before != Wait)
@@ -104,7 +105,8 @@ func TestRepeats(t *testing.T) {
 		t.Error("a read was repeated although a later one has its answer")
 	}
 	first = r.Read()
-	if r.Write(); r.Repeated(first) {
+	r.Write()
+	if r.Repeated(first) {
 		t.Error("a read was repeated behind a later write")
 	}
 }

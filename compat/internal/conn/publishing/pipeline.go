@@ -44,7 +44,8 @@ func (p *Pipeline) Add(m pubsub.Message) {
 	defer p.mu.Unlock()
 	m.Channel, m.Payload = bytes.Clone(m.Channel), bytes.Clone(m.Payload)
 	p.messages, p.slots = append(p.messages, m), append(p.slots, p.Replies.Reserve(nil))
-	if p.bytes += sizeOf(m); len(p.messages) == 1 {
+	p.bytes += sizeOf(m)
+	if len(p.messages) == 1 {
 		go p.run()
 	}
 }
@@ -76,7 +77,8 @@ func (p *Pipeline) advance(n int) ([]pubsub.Message, []*replies.Slot) {
 	for _, m := range p.messages[:n] {
 		p.bytes -= sizeOf(m)
 	}
-	if p.messages, p.slots = p.messages[n:], p.slots[n:]; len(p.messages) == 0 {
+	p.messages, p.slots = p.messages[n:], p.slots[n:]
+	if len(p.messages) == 0 {
 		p.messages, p.slots = nil, nil
 	}
 	return p.messages, p.slots

@@ -55,7 +55,8 @@ func (in *input) Read(p []byte) (n int, err error) {
 		return in.readLocked(p)
 	}
 	n = copy(p, in.chunks[0])
-	if in.chunks[0] = in.chunks[0][n:]; len(in.chunks[0]) == 0 {
+	in.chunks[0] = in.chunks[0][n:]
+	if len(in.chunks[0]) == 0 {
 		in.chunks[0], in.chunks = nil, in.chunks[1:]
 	}
 	in.held -= int64(n)

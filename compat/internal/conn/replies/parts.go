@@ -17,7 +17,8 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // LoadParts loads the bodies of a reply's large entries from their stored parts, after the client has read its earlier replies. The
 // caller must have called Settle.
 func (q *Queue) LoadParts(entries []*proto.StreamEntry) error {
-	if entries = render.Unloaded(entries); len(entries) == 0 {
+	entries = render.Unloaded(entries)
+	if len(entries) == 0 {
 		return nil
 	}
 	q.mu.Lock()

@@ -59,7 +59,8 @@ func (q *Queue) ExtendRun(s *Slot, size int) bool {
 // Reserve appends an element to the reply queue for a reply that will arrive already encoded. after is sent right after that reply.
 func (q *Queue) Reserve(after []byte) *Slot {
 	s := q.newSlot()
-	if s.silent = q.silence(); after != nil {
+	s.silent = q.silence()
+	if after != nil {
 		s.command.After = func(out *resp.Buffer) { out.Raw(after) }
 	}
 	q.mu.Lock()

@@ -171,7 +171,8 @@ func (q *Queue) Emit() {
 	}
 	q.command.Stats.Replied(q.w.B, 1)
 	if q.silence() {
-		if q.w.B = nil; q.command.After == nil {
+		q.w.B = nil
+		if q.command.After == nil {
 			return
 		}
 	}
@@ -189,7 +190,8 @@ func (q *Queue) Emit() {
 			q.out.B = codec.Append(q.out.B, q.w.B)
 		}
 		q.queuedLocked(q.command.Receipt)
-		if q.out.V3 = q.w.V3; q.command.After != nil {
+		q.out.V3 = q.w.V3
+		if q.command.After != nil {
 			q.command.After(&q.out)
 		}
 		q.accountLocked()
@@ -226,11 +228,14 @@ func (q *Queue) Push(p []byte) {
 	q.mu.Lock()
 	if !q.postponing {
 		q.pushLocked(p)
-	} else if q.postponedBytes += len(p); q.postponedBytes <= memory.LargeBytes {
-		q.postponed = append(q.postponed, codec.Clone(p))
 	} else {
-		q.pushPostponedLocked()
-		q.pushLocked(p)
+		q.postponedBytes += len(p)
+		if q.postponedBytes <= memory.LargeBytes {
+			q.postponed = append(q.postponed, codec.Clone(p))
+		} else {
+			q.pushPostponedLocked()
+			q.pushLocked(p)
+		}
 	}
 	q.mu.Unlock()
 	q.Flush()
@@ -247,7 +252,8 @@ func (q *Queue) PostponePushes() {
 // EndCommand runs after each command.
 func (q *Queue) EndCommand() {
 	q.memory.ReleaseInput()
-	if q.command = (Command{}); q.postponing {
+	q.command = (Command{})
+	if q.postponing {
 		q.mu.Lock()
 		defer q.mu.Unlock()
 		q.postponing, q.delayed.due = false, true
@@ -341,7 +347,8 @@ func (q *Queue) accountLocked() {
 		return
 	}
 	held := len(q.out.B) + q.writing + q.behind
-	if q.large = min(q.large, held); held > q.config.OutputBytes+q.upWhole+q.large {
+	q.large = min(q.large, held)
+	if held > q.config.OutputBytes+q.upWhole+q.large {
 		q.out.B = nil
 		q.killLocked("output")
 		return

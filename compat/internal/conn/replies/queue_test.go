@@ -43,7 +43,8 @@ func TestRepliesLeaveInCommandOrderAndReturnTheirMemory(t *testing.T) {
 	if got, err := io.ReadAll(client); string(got) != ":1\r\n+"+long+"\r\n:3\r\n" {
 		t.Errorf("%.20q, %v", got, err)
 	}
-	if writer.Wait(); budgets.Used() != 0 {
+	writer.Wait()
+	if budgets.Used() != 0 {
 		t.Errorf("%d bytes are still taken", budgets.Used())
 	}
 }

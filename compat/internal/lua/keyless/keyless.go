@@ -108,7 +108,8 @@ func (r *Runner) try(vm *script.VM, s *script.Script, h *History, args [][]byte,
 		Allowed: func([][]byte) (bool, error) { return false, abandon() },
 		Log: func(level int, message string) {
 			message = strings.Clone(message[:min(len(message), lineBytesMax)])
-			if lines = append(lines, func() { r.log(level, message) }); len(lines) > linesMax {
+			lines = append(lines, func() { r.log(level, message) })
+			if len(lines) > linesMax {
 				_ = abandon()
 			}
 		},

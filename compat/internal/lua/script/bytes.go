@@ -49,7 +49,8 @@ func (m *meter) indexOf(s, text string) int {
 			from += sliceBytes
 		} else {
 			m.spent += 1 + i/scanRate
-			if from += i; m.hasPrefix(s[from:], text) {
+			from += i
+			if m.hasPrefix(s[from:], text) {
 				return from
 			}
 			from++

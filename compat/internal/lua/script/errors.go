@@ -49,7 +49,8 @@ func onError(L *lua.LState) {
 	}
 	m.raising = false
 	if m.pcalls == 0 {
-		if m.errorAt = position(L, 0); m.errorAt == "" {
+		m.errorAt = position(L, 0)
+		if m.errorAt == "" {
 			m.errorAt = position(L, 1)
 		}
 	}

@@ -37,14 +37,16 @@ func (s *Script) hoist(chunk []ast.Stmt, u *usage) []ast.Stmt {
 		if local, ok := stmt.(*ast.LocalAssignStmt); ok && len(local.Names) == 1 && len(local.Exprs) == 1 && len(prologue) < hoistedMax {
 			name := local.Names[0]
 			hoisted[name] = true // a function may call itself
-			if hoisted[name] = declared[name] == 1 && !u.unstable[name] && u.isConstant(local.Exprs[0], declared, hoisted); hoisted[name] {
+			hoisted[name] = declared[name] == 1 && !u.unstable[name] && u.isConstant(local.Exprs[0], declared, hoisted)
+			if hoisted[name] {
 				prologue = append(prologue, local)
 				continue
 			}
 		}
 		body = append(body, stmt)
 	}
-	if s.hoisted = len(prologue) > 0 && !u.varargs; !s.hoisted {
+	s.hoisted = len(prologue) > 0 && !u.varargs
+	if !s.hoisted {
 		return chunk
 	}
 	return append(prologue, &ast.ReturnStmt{Exprs: []ast.Expr{&ast.FunctionExpr{ParList: &ast.ParList{}, Stmts: body}}})
@@ -81,7 +83,8 @@ func (c call) body() *lua.LFunction {
 	if f != nil && f.Env == c.globals {
 		return f
 	}
-	if f = c.NewFunctionFromProto(c.script.main); c.script.hoisted {
+	f = c.NewFunctionFromProto(c.script.main)
+	if c.script.hoisted {
 		spent := c.spent // the first run must cost what later ones do
 		c.spent = 0
 		f = c.invoke(f).(*lua.LFunction)

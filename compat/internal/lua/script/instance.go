@@ -129,7 +129,8 @@ func (m *machine) kept(t *lua.LTable) bool { return m.instance != nil && m.insta
 // run gives the instance up, and the next call runs the top level again.
 func (m *machine) record(undo func()) {
 	in := m.instance
-	if in.undo = append(in.undo, undo); len(in.undo)+in.added > changesMax || m.heap.allocated-m.loadedBytes > retainedBytesMax {
+	in.undo = append(in.undo, undo)
+	if len(in.undo)+in.added > changesMax || m.heap.allocated-m.loadedBytes > retainedBytesMax {
 		m.instances.drop(m.script.Library)
 		m.instance, in.undo = nil, nil
 	}

@@ -232,7 +232,8 @@ func (d *jsonDecoder) scanString() {
 			return
 		}
 		s := d.text[i : i+n]
-		if i += n; d.text[i] == '"' {
+		i += n
+		if d.text[i] == '"' {
 			if b.bytes != nil {
 				b.add(s)
 				s = b.finish()
@@ -270,7 +271,8 @@ func unescapeJSON(s string) (r rune, size int) {
 		return r, 6
 	}
 	low, _ := codeUnit(s[6:])
-	if r = utf16.DecodeRune(r, low); r == utf8.RuneError {
+	r = utf16.DecodeRune(r, low)
+	if r == utf8.RuneError {
 		return 0, 0
 	}
 	return r, 12

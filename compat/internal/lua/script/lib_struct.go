@@ -47,7 +47,8 @@ func (c call) structFields() iter.Seq[structField] {
 	number := func(otherwise int) int {
 		for n := 0; format != "" && format[0] >= '0' && format[0] <= '9'; format = format[1:] {
 			c.work(1)
-			if n = 10*n + int(format[0]-'0'); n > math.MaxInt32 {
+			n = 10*n + int(format[0]-'0')
+			if n > math.MaxInt32 {
 				c.fail("integral size overflow")
 			}
 			otherwise = n
@@ -64,7 +65,8 @@ func (c call) structFields() iter.Seq[structField] {
 				f.bigEndian = f.code == '>'
 				continue
 			case '!':
-				if f.align = number(structAlignMax); bits.OnesCount(uint(f.align)) != 1 {
+				f.align = number(structAlignMax)
+				if bits.OnesCount(uint(f.align)) != 1 {
 					c.fail("alignment %d is not a power of 2", f.align)
 				}
 				continue
@@ -81,7 +83,8 @@ func (c call) structFields() iter.Seq[structField] {
 			case 'c':
 				f.size = number(1)
 			case 'i', 'I':
-				if f.size = number(4); f.size > structIntBytesMax {
+				f.size = number(4)
+				if f.size > structIntBytesMax {
 					c.fail("integral size %d is larger than limit of %d", f.size, structIntBytesMax)
 				}
 			default:
@@ -110,10 +113,12 @@ func structPack(c call) int {
 			b.addByte(0)
 		case 'c', 's':
 			s := c.stringArg(arg)
-			if f.size = cmp.Or(f.size, len(s)); f.size > len(s) {
+			f.size = cmp.Or(f.size, len(s))
+			if f.size > len(s) {
 				c.badArgument(arg+1, "string too short")
 			}
-			if b.add(s[:f.size]); f.code == 's' {
+			b.add(s[:f.size])
+			if f.code == 's' {
 				b.addByte(0)
 				f.size++
 			}

@@ -63,7 +63,8 @@ func libraryName(shebang []string) (name string, err error) {
 		if !ok || !strings.EqualFold(option, "name") {
 			return "", fmt.Errorf("ERR Invalid metadata value given: %s", word)
 		}
-		if name = strings.Trim(value, `"'`); i > 0 {
+		name = strings.Trim(value, `"'`)
+		if i > 0 {
 			return "", errors.New("ERR Invalid metadata value, name argument was given multiple times")
 		}
 	}
@@ -126,7 +127,8 @@ func (c call) runLibrary() {
 		c.load()
 	}
 	*c.globals = *inFunctions
-	if c.Push(c.callback); c.req.Function != "" {
+	c.Push(c.callback)
+	if c.req.Function != "" {
 		c.heap.beginCall()
 		c.Call(c.result(c.stringList(c.req.Keys), c.stringList(c.req.Args)), 1)
 	}
@@ -134,7 +136,8 @@ func (c call) runLibrary() {
 
 // load runs the library's top level. For a call, it keeps the result unless that is too large.
 func (c call) load() {
-	if c.loading = true; c.req.Function != "" {
+	c.loading = true
+	if c.req.Function != "" {
 		c.entryPoints = map[string]*entryPoint{}
 	}
 	c.invoke(c.body())
@@ -172,7 +175,8 @@ func registerFunction(c call) int {
 	default:
 		f, callback = c.namedOptions(options)
 	}
-	if c.registeredBytes += len(f.Name) + len(f.Description) + functionOverhead; c.registeredBytes > limits.ScriptBytesMax {
+	c.registeredBytes += len(f.Name) + len(f.Description) + functionOverhead
+	if c.registeredBytes > limits.ScriptBytesMax {
 		c.abort(fmt.Errorf("%w of %d MiB of function names and descriptions", ErrLimit, limits.ScriptBytesMax>>20))
 	}
 	if c.entryPoints != nil {
@@ -241,7 +245,8 @@ func (c call) flagsOption(v lua.LValue) (flags Flags) {
 	for i := 1; getIndex(list, i) != lua.LNil; i++ {
 		c.work(libraryCallWork)
 		flag := flagNamed(keyword(getIndex(list, i)))
-		if flags |= flag; flag == 0 {
+		flags |= flag
+		if flag == 0 {
 			c.raiseReply("ERR unknown flag given")
 		}
 	}

@@ -40,7 +40,8 @@ func (c call) matcher() matcher {
 func (m *matcher) search(from int) bool {
 	for m.start = from; m.start <= len(m.subject); m.start++ {
 		m.count = 0
-		if m.end = m.match(m.start, m.pattern, 0); m.end != noMatch {
+		m.end = m.match(m.start, m.pattern, 0)
+		if m.end != noMatch {
 			return true
 		}
 		if m.anchored {
@@ -154,7 +155,8 @@ func (m *matcher) balanced(i int, opening, closing byte) int {
 		m.work(1)
 		switch m.subject[i] {
 		case closing:
-			if level--; level == 0 {
+			level--
+			if level == 0 {
 				return i + 1
 			}
 		case opening:
@@ -198,7 +200,8 @@ func (m *matcher) cutClass(pattern string) (class, rest string) {
 	size := 1
 	switch pattern[0] {
 	case '%':
-		if size++; size > len(pattern) {
+		size++
+		if size > len(pattern) {
 			m.fail("malformed pattern (ends with '%%')")
 		}
 	case '[':
@@ -212,7 +215,8 @@ func (m *matcher) cutClass(pattern string) (class, rest string) {
 			}
 		}
 		m.work(size / scanRate)
-		if size++; size > len(pattern) {
+		size++
+		if size > len(pattern) {
 			m.fail("malformed pattern (missing ']')")
 		}
 	}

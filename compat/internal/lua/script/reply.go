@@ -34,7 +34,8 @@ func (c call) copyString(b []byte) lua.LValue {
 func (c call) stringList(items [][]byte) *lua.LTable {
 	t := c.newTable(len(items))
 	for _, item := range items {
-		if c.heap.allocated += len(item); !c.req.Immutable {
+		c.heap.allocated += len(item)
+		if !c.req.Immutable {
 			item = c.appendSliced(make([]byte, 0, len(item)), asString(item))
 		}
 		fieldsOf(t).array = append(fieldsOf(t).array, c.stringValue(asString(item)))
@@ -111,7 +112,8 @@ func (c call) replyItems(n int) []kv.Value {
 }
 
 func (c call) countReply(s lua.LString) {
-	if c.replyBytes += len(s); c.replyBytes > c.limit.reply {
+	c.replyBytes += len(s)
+	if c.replyBytes > c.limit.reply {
 		c.abort(fmt.Errorf("%w of %d MiB in its reply", ErrLimit, c.limit.reply>>20))
 	}
 }

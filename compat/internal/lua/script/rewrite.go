@@ -58,7 +58,8 @@ func reject(node ast.PositionHolder, format string, args ...any) {
 }
 
 func (r *rewriter) enter(node ast.PositionHolder) {
-	if r.nesting++; r.nesting > nestingMax {
+	r.nesting++
+	if r.nesting > nestingMax {
 		reject(node, "chunk has more than %d syntax levels", nestingMax)
 	}
 }
@@ -82,7 +83,8 @@ func (s *scope) resolve(node ast.PositionHolder, name string) bool {
 	if s.outer == nil || !s.outer.resolve(node, name) {
 		return false
 	}
-	if s.upvalues[name] = true; len(s.upvalues) > upvaluesMax {
+	s.upvalues[name] = true
+	if len(s.upvalues) > upvaluesMax {
 		reject(node, "function has more than %d upvalues", upvaluesMax)
 	}
 	return true
@@ -92,7 +94,8 @@ func (s *scope) resolve(node ast.PositionHolder, name string) bool {
 const localsMax = 200
 
 func (r *rewriter) declare(node ast.PositionHolder, names ...string) {
-	if r.fn.locals = append(r.fn.locals, names...); len(r.fn.locals) > localsMax {
+	r.fn.locals = append(r.fn.locals, names...)
+	if len(r.fn.locals) > localsMax {
 		reject(node, "function has more than %d local variables", localsMax)
 	}
 }
@@ -123,13 +126,15 @@ func temporaries(node ast.PositionHolder, group string, n int, values ...ast.Exp
 }
 
 func (r *rewriter) function(f *ast.FunctionExpr) {
-	if r.functions++; r.functions > functionsMax {
+	r.functions++
+	if r.functions > functionsMax {
 		reject(f, "chunk has more than %d functions", functionsMax)
 	}
 	inner := &scope{outer: r.fn, upvalues: map[string]bool{}, constants: map[string]bool{}}
 	r.fn, r.upvalues[f] = inner, inner.upvalues
 	f.Stmts = r.block(f, f.ParList.Names, f.Stmts, nil)
-	if r.fn = inner.outer; r.fn != nil {
+	r.fn = inner.outer
+	if r.fn != nil {
 		r.fn.closures++
 		r.fn.closureBytes += closureCost + len(inner.upvalues)*upvalueCost
 	}
@@ -273,7 +278,8 @@ func (r *rewriter) assignment(s *ast.AssignStmt) ast.Stmt {
 			stmts = append(stmts, declaration)
 			stores = append(stores, r.operatorStmt(s, "set", variables[0], variables[1], values[i]))
 		case *ast.IdentExpr:
-			if r.unstable[target.Value] = true; r.fn.resolve(s, target.Value) {
+			r.unstable[target.Value] = true
+			if r.fn.resolve(s, target.Value) {
 				stores = append(stores, at(s, &ast.AssignStmt{Lhs: []ast.Expr{target}, Rhs: values[i : i+1]}))
 			} else {
 				stores = append(stores, r.operatorStmt(s, "global"))

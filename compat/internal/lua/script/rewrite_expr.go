@@ -25,7 +25,8 @@ func (r *rewriter) expr(expr ast.Expr) ast.Expr {
 		e.Value = restoreName(e.Value)
 		r.constant(e, `"`+e.Value)
 	case *ast.Comma3Expr:
-		if r.varargs = r.varargs || r.fn.outer == nil; hasManyValues(e) {
+		r.varargs = r.varargs || r.fn.outer == nil
+		if hasManyValues(e) {
 			return r.counted(e)
 		}
 	case *ast.NumberExpr:
@@ -61,11 +62,13 @@ func (r *rewriter) expr(expr ast.Expr) ast.Expr {
 		e.Expr = r.opaque(e.Expr)
 	case *ast.RelationalOpExpr:
 		cheap := isCheapToCompare(e.Lhs) || isCheapToCompare(e.Rhs)
-		if e.Lhs, e.Rhs = r.expr(e.Lhs), r.expr(e.Rhs); !cheap {
+		e.Lhs, e.Rhs = r.expr(e.Lhs), r.expr(e.Rhs)
+		if !cheap {
 			return r.operator(e, e.Operator, e.Lhs, oneValue(e.Rhs))
 		}
 	case *ast.ArithmeticOpExpr:
-		if e.Lhs, e.Rhs = r.expr(e.Lhs), r.expr(e.Rhs); e.Operator == "%" || e.Operator == "^" {
+		e.Lhs, e.Rhs = r.expr(e.Lhs), r.expr(e.Rhs)
+		if e.Operator == "%" || e.Operator == "^" {
 			return r.operator(e, e.Operator, e.Lhs, oneValue(e.Rhs))
 		}
 		r.folded(e)

@@ -106,7 +106,8 @@ func (c call) setIndex(t *lua.LTable, i int, value lua.LValue) {
 		for value != lua.LNil {
 			c.push(fieldsOf(t), value)
 			i++
-			if value = getSparse(t, i); value != lua.LNil {
+			value = getSparse(t, i)
+			if value != lua.LNil {
 				c.setHashed(t, sparseKey(i), lua.LNil)
 			}
 		}

@@ -60,7 +60,8 @@ func (c *scriptCache) load(source []byte, named bool) (s *cachedScript, added bo
 }
 
 func (c *scriptCache) loadWith(compile func([]byte) (*script.Script, error), source []byte, named bool) (s *cachedScript, added bool, err error) {
-	if s = c.get(script.SHA(source), named); s != nil {
+	s = c.get(script.SHA(source), named)
+	if s != nil {
 		return s, false, nil
 	}
 	compiled, err := compile(source)
@@ -69,7 +70,8 @@ func (c *scriptCache) loadWith(compile func([]byte) (*script.Script, error), sou
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if s = c.bySHA[compiled.SHA]; s == nil {
+	s = c.bySHA[compiled.SHA]
+	if s == nil {
 		if c.bySHA == nil {
 			c.bySHA = map[string]*cachedScript{}
 		}

@@ -145,7 +145,8 @@ func (r *Runner) ParseEval(spec *command.Spec, a [][]byte, db uint8, p *Pending)
 	}
 	var s *cachedScript
 	if strings.HasPrefix(spec.Name, "evalsha") {
-		if s = r.findScript(a[1]); s == nil {
+		s = r.findScript(a[1])
+		if s == nil {
 			return Step{}, "NOSCRIPT No matching script. Please use EVAL."
 		}
 	} else {

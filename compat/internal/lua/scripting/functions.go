@@ -60,7 +60,8 @@ func (f *functionRunner) call(args [][]byte, readOnly, tracked bool) (kv.Value, 
 		return kv.Error("ERR Function not found"), nil
 	}
 	keys, text := countKeys(args, "ERR Bad number of keys provided")
-	if f.r.readOnly = fn.flags&script.NoWrites != 0; text == "" && readOnly && !f.r.readOnly {
+	f.r.readOnly = fn.flags&script.NoWrites != 0
+	if text == "" && readOnly && !f.r.readOnly {
 		text = errMayWrite
 	}
 	if text != "" {
@@ -102,7 +103,8 @@ func (f *functionRunner) load(options [][]byte, source []byte) kv.Value {
 	r.started.Store(sinceStart())
 	l.functions, err = r.vm.Functions(compiled.Script, &r.request)
 	r.started.Store(0)
-	if r.request.Spent = r.vm.Spent(); err != nil {
+	r.request.Spent = r.vm.Spent()
+	if err != nil {
 		return kv.Error(err.Error())
 	}
 	for _, fn := range l.functions {

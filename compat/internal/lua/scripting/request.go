@@ -158,7 +158,8 @@ func (u *Unit) appendTo(b []byte) []byte {
 	if u.afterPublish {
 		flags |= 16
 	}
-	if b = append(b, flags); u.Logged {
+	b = append(b, flags)
+	if u.Logged {
 		b = binary.AppendUvarint(b, uint64(len(u.Receipts)))
 		for _, receipt := range u.Receipts {
 			b = binary.AppendUvarint(b, receipt)

@@ -155,7 +155,8 @@ func (r *Runner) checkReply(size int) error {
 // Run runs a request's scripts and transactions in order. It may stop after any of them; the connection then resends the rest.
 func (r *Runner) Run(spec *engine.Speculation, request []byte) []byte {
 	response := r.runUnits(spec, request, append(r.response[:0], 0))
-	if r.unit = (unitBuffer{}); cap(response) > len(r.response) {
+	r.unit = (unitBuffer{})
+	if cap(response) > len(r.response) {
 		return response
 	}
 	return slices.Clone(response)
@@ -204,7 +205,8 @@ func (r *Runner) runUnits(spec *engine.Speculation, request, response []byte) []
 			}
 			return response
 		}
-		if response = extended; len(units.Rest) == 0 || spec.Size()+len(response)+r.published.bytes >= limits.EntryBytesTarget || time.Since(began) >= limits.ScriptBatchTime {
+		response = extended
+		if len(units.Rest) == 0 || spec.Size()+len(response)+r.published.bytes >= limits.EntryBytesTarget || time.Since(began) >= limits.ScriptBatchTime {
 			return response
 		}
 	}
@@ -216,8 +218,10 @@ func (r *Runner) resolve(u *Unit, sent map[string]*cachedScript) []*cachedScript
 	scripts := slices.Grow(r.unit.scripts[:0], len(u.Steps))[:len(u.Steps)]
 	for i := range u.Steps {
 		sha := u.Steps[i].sha
-		if scripts[i] = sent[sha]; scripts[i] == nil && sha != "" {
-			if scripts[i] = r.cache.get(sha, false); scripts[i] == nil {
+		scripts[i] = sent[sha]
+		if scripts[i] == nil && sha != "" {
+			scripts[i] = r.cache.get(sha, false)
+			if scripts[i] == nil {
 				return nil
 			}
 		}

@@ -78,7 +78,8 @@ func (f *Feed) Serve(args [][]byte) (lines []peers.Item) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if b := f.backlogs[token]; b != nil {
-		if lines = b.lines; b.dropped > 0 {
+		lines = b.lines
+		if b.dropped > 0 {
 			notice := fmt.Appendf(nil, "(%d commands not shown)", b.dropped)
 			lines = append(lines, f.itemLocked(now, format(now, 0, "tercet", [][]byte{notice})))
 		}

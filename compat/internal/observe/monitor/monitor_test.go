@@ -41,7 +41,8 @@ func TestBacklogIsBoundedAndExpires(t *testing.T) {
 	if last := lines[len(lines)-1].Value; size > peers.PageBytes || !strings.HasSuffix(last, notice) {
 		t.Errorf("%d bytes, ending with %.100s", size, last)
 	}
-	if f.Record(time.Now().Add(2*expireAfter), 0, "a:1", command); f.Active() {
+	f.Record(time.Now().Add(2*expireAfter), 0, "a:1", command)
+	if f.Active() {
 		t.Error("a backlog that is not polled stays")
 	}
 }

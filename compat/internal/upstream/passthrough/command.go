@@ -45,7 +45,8 @@ func (u *UpstreamCommand) keys(dst []command.KeyUse, args [][]byte) []command.Ke
 		k := &u.Keys[i]
 		first := k.First
 		if k.Keyword != "" {
-			if first = indexAfter(args, k.Keyword, first); first == 0 {
+			first = indexAfter(args, k.Keyword, first)
+			if first == 0 {
 				continue
 			}
 		}

@@ -34,7 +34,8 @@ func (c *Client) inTransaction(name string, args [][]byte) bool {
 func (c *Client) decideMulti(side multiSide) {
 	c.multi = side
 	if side == multiLog {
-		if c.conn.Local.Begin(); c.dirty {
+		c.conn.Local.Begin()
+		if c.dirty {
 			c.conn.Local.Fail()
 		}
 		return

@@ -141,8 +141,11 @@ func (c *Client) route(spec *command.Spec, args [][]byte) bool {
 		c.settle() // pub/sub messages must not overtake earlier replies
 		if err != nil {
 			c.up.Unreachable(err)
-		} else if c.grants.subscribe(name, args[1:]); c.stillPermitted() {
-			c.up.Subscribe(name, args, slot)
+		} else {
+			c.grants.subscribe(name, args[1:])
+			if c.stillPermitted() {
+				c.up.Subscribe(name, args, slot)
+			}
 		}
 		return true
 	}

@@ -50,7 +50,8 @@ func (r *Router) upstreamCommands() (map[string]UpstreamCommand, error) {
 	if err == nil {
 		err = r.Pool.LoadShards(ctx)
 	}
-	if r.failed, r.at = err, time.Now(); err == nil {
+	r.failed, r.at = err, time.Now()
+	if err == nil {
 		r.known.Store(&table)
 		r.plain.Store(plainCommands(table))
 	}

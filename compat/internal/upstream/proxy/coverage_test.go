@@ -12,7 +12,8 @@ func FuzzOnlyAShardsOwnLineConfirmsItsSlots(f *testing.F) {
 		line + "0-16383\n": true, line + "0 1-16383 [5-<-id]\n": true, "-NOPERM": true,
 		line + "1-16383\n": false, line + "0-16383 [5->-id]\n": false, line + "-1-99999": false, "-ERR connection lost": false,
 	} {
-		if f.Add(reply); all.confirmedBy(0, reply) != want {
+		f.Add(reply)
+		if all.confirmedBy(0, reply) != want {
 			f.Errorf("%q: want %v", reply, want)
 		}
 	}

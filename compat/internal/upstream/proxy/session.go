@@ -184,7 +184,8 @@ func (u *session) awaitClient() {
 	var next Reply
 	if len(u.waiting) > 0 {
 		w := &u.waiting[0]
-		if next = w.s; w.sent != nil && w.sent.merger != nil {
+		next = w.s
+		if w.sent != nil && w.sent.merger != nil {
 			next = w.sent.merger.s
 		}
 	}
@@ -391,7 +392,8 @@ func (u *session) receive() {
 				due = false
 			}
 			u.awaitClient()
-			if cause = buf.room(start); cause == nil {
+			cause = buf.room(start)
+			if cause == nil {
 				start = 0
 				_, cause = buf.read(u.nc)
 			}
@@ -457,7 +459,8 @@ func (u *session) take(reply []byte) (due bool) {
 			u.subs = count
 		}
 		if head := u.head(); head.sub == word {
-			if head.left--; head.left == 0 {
+			head.left--
+			if head.left == 0 {
 				u.pop()
 			}
 		}
@@ -467,7 +470,8 @@ func (u *session) take(reply []byte) (due bool) {
 		push = true
 	}
 	for !push && reply[0] != '-' && u.head().sub != "" {
-		if push = u.head().sub == "pong"; push && u.subs > 0 {
+		push = u.head().sub == "pong"
+		if push && u.subs > 0 {
 			reply = pongToRESP2(reply)
 		}
 		u.pop()

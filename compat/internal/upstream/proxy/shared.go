@@ -128,7 +128,8 @@ func (c *Client) leaveShared() {
 	c.shared.at = nil
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.clients--; r.clients == 0 {
+	r.clients--
+	if r.clients == 0 {
 		r.endLocked()
 	}
 }
@@ -139,7 +140,8 @@ func (rs *relays) join(p *Pool, key relayKey) (*relay, error) {
 	r := rs.open[key]
 	if r != nil && r.join() {
 		rs.mu.Unlock()
-		if <-r.ready; r.err != nil {
+		<-r.ready
+		if r.err != nil {
 			return nil, r.err
 		}
 		return r, nil
@@ -249,7 +251,8 @@ func (r *relay) write() {
 		if _, err := r.nc.Write(buf); err != nil {
 			r.nc.Close() // the reading goroutine then reports the failure to the clients
 		}
-		if spare = buf; cap(spare) > 2*sendBuffer {
+		spare = buf
+		if cap(spare) > 2*sendBuffer {
 			spare = nil
 		}
 	}

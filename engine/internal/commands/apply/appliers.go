@@ -128,7 +128,8 @@ func applyHold(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) e
 		return err
 	}
 	received := proto.Result{Code: errs.Duplicate}
-	if v.ID = res.Published.ID(0); v.ID.Kind != proto.KindDuplicate {
+	v.ID = res.Published.ID(0)
+	if v.ID.Kind != proto.KindDuplicate {
 		if err := queue.Hold(sh, &v, &received); err != nil {
 			return err
 		}

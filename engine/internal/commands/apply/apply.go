@@ -56,7 +56,8 @@ func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Re
 			break
 		}
 		if it.Opened {
-			if in = sh.Sessions.ByID[it.Intake]; in != nil {
+			in = sh.Sessions.ByID[it.Intake]
+			if in != nil {
 				in.LastActive = sh.Store.Stamp.Cluster
 				in.DropResultsBelow(it.Lowest)
 			}
@@ -89,7 +90,8 @@ func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Re
 		} else {
 			err = clientCommand(sh, it.Command, at, res)
 		}
-		if sh.Store.Origin = (origin.Command{}); err != nil {
+		sh.Store.Origin = (origin.Command{})
+		if err != nil {
 			return results, err
 		}
 		if it.Intake != 0 && !res.Parked {

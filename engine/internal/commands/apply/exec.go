@@ -85,7 +85,8 @@ func applyExec(sh *shard.Shard, x proto.Reader, end uint32, res *proto.Result) e
 			if err != nil {
 				return err
 			}
-			if short = !whole; short && !changed {
+			short = !whole
+			if short && !changed {
 				res.Code = errs.ReplyTooLarge
 				return nil
 			}
@@ -118,7 +119,8 @@ func applyExec(sh *shard.Shard, x proto.Reader, end uint32, res *proto.Result) e
 	if answers {
 		proto.LimitLargeEntries(out)
 	}
-	if res.Stream = out; keep != nil {
+	res.Stream = out
+	if keep != nil {
 		keep(*res)
 	}
 	return nil
@@ -149,7 +151,8 @@ func readFits(sh *shard.Shard, it *proto.ExecItem, room *proto.ReplyBudget) (boo
 	}
 	for i := range a.Stream.Reads {
 		read := &a.Stream.Reads[i]
-		if room.Left -= int64(len(read.Entries)) * fieldNamesOverhead; read.Cut || room.Left < 0 {
+		room.Left -= int64(len(read.Entries)) * fieldNamesOverhead
+		if read.Cut || room.Left < 0 {
 			return false, nil
 		}
 	}

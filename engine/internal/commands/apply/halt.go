@@ -42,7 +42,8 @@ func clientCommand(sh *shard.Shard, cmd []byte, at uint32, res *proto.Result) er
 		}
 		sh.Keyspace.Halt.Add(sh.Store.Term, sh.Store.Index, sh.Store.Session)
 	}
-	if *res = (proto.Result{Code: errs.Overloaded, Parked: true}); oversized {
+	*res = (proto.Result{Code: errs.Overloaded, Parked: true})
+	if oversized {
 		res.Count = 1
 	}
 	return nil
@@ -97,7 +98,8 @@ func execFits(ks *keyspace.State, r proto.Reader) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		if replies += proto.ValueBytes(&result); k.Budget.Exceeded || k.Budget.Total > limits.StepWorkMax || replies > stepReplyBytes {
+		replies += proto.ValueBytes(&result)
+		if k.Budget.Exceeded || k.Budget.Total > limits.StepWorkMax || replies > stepReplyBytes {
 			return false, nil
 		}
 	}

@@ -26,7 +26,8 @@ func applyTransaction(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Re
 	}
 	switch c := decoded.(type) {
 	case *proto.Fence:
-		if sh.Fenced = true; c.Resume >= sh.Keyspace.Halt.Index {
+		sh.Fenced = true
+		if c.Resume >= sh.Keyspace.Halt.Index {
 			sh.Keyspace.Halt = keyspace.Halt{}
 		}
 		if c.Busy {
@@ -39,7 +40,8 @@ func applyTransaction(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Re
 		}
 		sh.Uploads.Staged = upload.StagedRows{Upload: res.Upload, Delta: new(rowbuf.Staged)}
 	case *proto.TransactionCommit:
-		if sh.Committed = commitHolds(sh, c); !sh.Committed {
+		sh.Committed = commitHolds(sh, c)
+		if !sh.Committed {
 			res.Code = errs.KeyChanged
 			return nil
 		}
@@ -87,7 +89,8 @@ func applyCommit(c *proto.TransactionCommit, sh *shard.Shard, end uint32) error 
 	if err == nil && c.Staged != 0 {
 		err = applyUploadedChanges(sh, sh.Uploads.Staged.Delta.TakeStreamChanges())
 	}
-	if sh.Store.ScriptTime = (proto.Stamp{}); err != nil {
+	sh.Store.ScriptTime = (proto.Stamp{})
+	if err != nil {
 		return err
 	}
 	if u := sh.Uploads.ByID[c.Staged]; u != nil {
@@ -195,7 +198,8 @@ func applyStreamChanges(sh *shard.Shard, changes []byte, end uint32) (err error)
 // applyUploadedChanges applies stream changes that did not fit the commit's log entry.
 func applyUploadedChanges(sh *shard.Shard, pieces [][]byte) error {
 	for i, changes := range pieces {
-		if pieces[i] = nil; i > 0 && i == len(pieces)/16 {
+		pieces[i] = nil
+		if i > 0 && i == len(pieces)/16 {
 			sh.Topics.GrowOpen(len(pieces)/i + 1)
 		}
 		sh.Keyspace.BeginLongStep()

@@ -69,7 +69,8 @@ func (k Access) renameKey(c *proto.KeyRename, res *proto.Result) error {
 	case c.KeepTarget && target:
 		return nil
 	}
-	if res.Count = 1; c.From == c.To {
+	res.Count = 1
+	if c.From == c.To {
 		return nil
 	}
 	return k.Rename(from, to)

@@ -235,7 +235,8 @@ func (level2) stats(ks *keyspace.State) proto.Keyspace {
 			at = s.ExpireAt
 		}
 		left += float64(at - ks.Store.Stamp.Cluster)
-		if looked++; looked == SampleSize {
+		looked++
+		if looked == SampleSize {
 			break
 		}
 	}

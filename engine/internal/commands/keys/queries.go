@@ -73,7 +73,8 @@ func (k Access) Answer(q *proto.Query, out *proto.StreamAnswer) (err error) {
 	default:
 		k.Seed = s.Cursor
 		var key []byte
-		if key, err = k.RandomKey(); key != nil {
+		key, err = k.RandomKey()
+		if key != nil {
 			stat, err = k.Stat(kv.Key{DB: k.DB, Name: key})
 			k.list(key, stat, out)
 		}
@@ -102,7 +103,8 @@ func ReadSmall(sh *shard.Shard, q *proto.Query, out *proto.StreamAnswer) (lapsed
 	defer views.Put(v)
 	k := sh.Keyspace.Fill(&v.keyspace, 0, max(q.Now, sh.Store.Stamp.Cluster))
 	k.Budget, v.budget, v.skips = &v.budget, kv.Budget{Command: limits.StepWorkMax, Elements: lockedElementsMax, Skips: &v.skips}, kv.StepSkips
-	if err = (Access{k, sh}).Answer(q, out); k.Budget.Exceeded {
+	err = (Access{k, sh}).Answer(q, out)
+	if k.Budget.Exceeded {
 		err = ErrLargeRead
 	}
 	return k.Lapsed, err

@@ -22,7 +22,8 @@ func (r allGroupsRequest) run(sh *shard.Shard, now int64) (p groupPage, _ error)
 			one.after = r.after
 		}
 		part, err := one.run(sh, now)
-		if p.groups, p.more = append(p.groups, part.groups...), part.more; err != nil || p.more {
+		p.groups, p.more = append(p.groups, part.groups...), part.more
+		if err != nil || p.more {
 			return p, err
 		}
 	}

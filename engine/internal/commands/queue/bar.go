@@ -21,7 +21,8 @@ func Bar(sh *shard.Shard, v *proto.SealView, res *proto.Result) error {
 		return nil
 	}
 	t, code := sh.EnsureTopic(v.Topic)
-	if res.Code = code; code != errs.OK {
+	res.Code = code
+	if code != errs.OK {
 		return nil
 	}
 	keys, _ := seal.DecodeKeys(string(v.Inner)) // Parse has checked them

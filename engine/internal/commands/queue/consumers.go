@@ -49,9 +49,11 @@ func httpConsumers(gs *group.Set, t *topic.Topic, now int64) map[consumerKey]*pr
 		}
 		if previous == nil || p.Group != previous.Group || p.By != previous.By { // consecutive leases usually come from one receive, so reuse the lookup
 			previous = p
-			if g = group.Of(t).ByInc[p.Group]; g != nil {
+			g = group.Of(t).ByInc[p.Group]
+			if g != nil {
 				key := consumerKey{g.Name, *p.By}
-				if c = found[key]; c == nil {
+				c = found[key]
+				if c == nil {
 					c = &proto.ConsumerStats{Name: *p.By, HTTP: true}
 					found[key] = c
 				}

@@ -140,7 +140,8 @@ func (r overriddenRequest) run(sh *shard.Shard, _ int64) (p groupPage, _ error) 
 		return g == nil || g.Inc < r.from || r.abandoned && !g.Abandoned() || !r.abandoned && g.Override.Layers == nil
 	})
 	slices.SortFunc(groups, func(a, b *group.Group) int { return cmp.Compare(a.Inc, b.Inc) })
-	if p.more = len(groups) > r.limit; p.more {
+	p.more = len(groups) > r.limit
+	if p.more {
 		groups, p.next = groups[:r.limit], groups[r.limit].Inc
 	}
 	for _, g := range groups {
@@ -212,7 +213,8 @@ func groupInfo(gs *group.Set, g *group.Group, deployed string, now int64) (proto
 		Delivered: g.Delivered(), Redelivered: g.Redelivered(), Acknowledged: g.Acked(), AgeMax: g.Ages.Greatest(now), CountMax: g.Counts.Greatest(now), Settings: g.Settings}
 	info.Settings.ExcludeDeployments = slices.Clone(info.Settings.ExcludeDeployments) // the caller may modify the result
 	lost, last := group.Auditor{Gs: gs, G: g, Now: max(now-group.LossLag, gs.Store.Stamp.Cluster)}.Lost()
-	if info.Layers, info.Lost = proto.CloneLayers(g.Override.Layers), lost; last > 0 {
+	info.Layers, info.Lost = proto.CloneLayers(g.Override.Layers), lost
+	if last > 0 {
 		info.LostAt = gs.Store.WallWhen(last)
 	}
 	if deployed == settings.Unpinned && !g.HasPinned() && !g.HasRoster() {
@@ -310,7 +312,8 @@ func countExpiring(gs *group.Set, g *group.Group, deployed string, rate uint64, 
 				reached = max(reached, int64(rank*1_000_000/rate))
 			}
 			if key := b.Key(i).ID(); key != 0 && g.HasKeyRate() {
-				if reached = max(reached, g.KeyTokenWait(key, keyRanks[key]+1, now)); reached < x-now {
+				reached = max(reached, g.KeyTokenWait(key, keyRanks[key]+1, now))
+				if reached < x-now {
 					keyRanks[key]++
 				}
 			}

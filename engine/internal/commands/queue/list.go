@@ -74,7 +74,8 @@ func (r peekRequest) run(sh *shard.Shard, now int64) (p messagePage, _ error) {
 			if b == nil {
 				break
 			}
-			if held = g.Held(b, i) > now; !held {
+			held = g.Held(b, i) > now
+			if !held {
 				add(b, i, 0)
 			}
 			from = b.Base + uint64(i)

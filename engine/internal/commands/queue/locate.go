@@ -33,7 +33,8 @@ func (r locateRequest) run(sh *shard.Shard, now int64) (location, error) {
 		if sh.Store.Hidden(name) {
 			continue
 		}
-		if searched++; searched > locateTopicsMax {
+		searched++
+		if searched > locateTopicsMax {
 			return location{next: inc}, nil
 		}
 		_, err := timelineRequest{name, r.id}.run(sh, now)

@@ -16,7 +16,8 @@ func MarkAnnounced(sh *shard.Shard, c *proto.Announced, res *proto.Result) {
 		return
 	}
 	g, code := sh.Groups.Find(c.Topic, c.Group)
-	if res.Code = code; code != errs.OK {
+	res.Code = code
+	if code != errs.OK {
 		return
 	}
 	g.RaiseVersion()

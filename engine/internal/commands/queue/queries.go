@@ -125,7 +125,8 @@ func (x target) find(sh *shard.Shard) (t *topic.Topic, g *group.Group, err error
 	if t, err = findTopic(sh, x.topic); err != nil {
 		return nil, nil, err
 	}
-	if g = group.Of(t).ByName[x.group]; g == nil {
+	g = group.Of(t).ByName[x.group]
+	if g == nil {
 		err = errs.New(errs.GroupNotFound, "consumer group %q not found", x.group)
 	}
 	return t, g, err

@@ -93,10 +93,12 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 		if err != nil {
 			return err
 		}
-		if g.AdvanceSkipped(b, i); b == nil {
+		g.AdvanceSkipped(b, i)
+		if b == nil {
 			break
 		}
-		if held = g.Held(b, i) > now || !bytes.Charge(b.SizeOf(i), !bytes.NonEmpty); !held {
+		held = g.Held(b, i) > now || !bytes.Charge(b.SizeOf(i), !bytes.NonEmpty)
+		if !held {
 			g.PassSkipped(b, i)
 			ds = sh.Groups.DeliverNew(ds, g, b, i, v.Visibility)
 		}
@@ -112,7 +114,8 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 		off := b.Base + uint64(i)
 		if n := g.Skips(b, i); n > 0 {
 			g.PassMessages(b, i+n)
-			if skips.Runs--; skips.Runs == 0 {
+			skips.Runs--
+			if skips.Runs == 0 {
 				break
 			}
 			continue
@@ -207,7 +210,8 @@ func receiveDeployment(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds [
 		if skipped {
 			g.Skip(b, i, now)
 		}
-		if g.Pass(dep, p, off+1); known || skipped {
+		g.Pass(dep, p, off+1)
+		if known || skipped {
 			skips.Received--
 			continue
 		}
@@ -498,7 +502,8 @@ func settle(gs *group.Set, g *group.Group, rc proto.Receipt, v *proto.SettleView
 		}
 		holder := g.HoldsKey(rc.Offset, l)
 		g.Acknowledge(rc.Offset, l)
-		if gs.NoteAcknowledged(g, rc.Offset); holder {
+		gs.NoteAcknowledged(g, rc.Offset)
+		if holder {
 			gs.Cover(g, rc.Offset)
 		}
 	case v.Op == proto.Route:

@@ -19,7 +19,8 @@ func SetTopic(sh *shard.Shard, c *proto.TopicSet, res *proto.Result) {
 	t := sh.Topics.ByName[c.Topic]
 	s := c.Settings
 	if s != nil && (c.Only != 0 || c.Also != "") {
-		if s = new(proto.TopicSettings); t != nil {
+		s = new(proto.TopicSettings)
+		if t != nil {
 			*s = t.Settings
 		}
 		settings.Topics.Selected(c.Only, c.Also).Copy(s, c.Settings)
@@ -75,7 +76,8 @@ func DeleteGroup(sh *shard.Shard, c *proto.GroupDelete, res *proto.Result) {
 		return
 	}
 	g, code := sh.Groups.Find(c.Topic, c.Group)
-	if res.Code = code; code == errs.OK {
+	res.Code = code
+	if code == errs.OK {
 		sh.Groups.Drop(g)
 	}
 }
@@ -96,7 +98,8 @@ func SetGroup(sh *shard.Shard, c *proto.GroupSet, res *proto.Result) error {
 		return nil
 	}
 	g, created, code := sh.GroupToSet(c.Topic, c.Group, c.Create)
-	if res.Code = code; code != errs.OK {
+	res.Code = code
+	if code != errs.OK {
 		return nil
 	}
 	sh.Groups.Enter(g, c.Kind())
@@ -112,7 +115,8 @@ func SetGroup(sh *shard.Shard, c *proto.GroupSet, res *proto.Result) error {
 			settings.Groups.Selected(c.Only, c.Also).Copy(s, c.Settings)
 		}
 		s = proto.ResolveSettings(s, sh.Store.Stamp.Cluster)
-		if s.Park = s.Park.AtLevel(sh.Store.Level); settings.CheckDeadLetterTopic(sh.Store.Level, s) != nil {
+		s.Park = s.Park.AtLevel(sh.Store.Level)
+		if settings.CheckDeadLetterTopic(sh.Store.Level, s) != nil {
 			res.Code = errs.Conflict
 			return nil
 		}
@@ -146,7 +150,8 @@ func OverrideGroup(sh *shard.Shard, c *proto.GroupOverride, res *proto.Result) e
 		return nil
 	}
 	g, created, code := sh.GroupToSet(c.Topic, c.Group, c.Settings != nil && !settings.OnlyRoster(c.Settings))
-	if res.Code = code; code != errs.OK || c.Revision < g.Override.Revision {
+	res.Code = code
+	if code != errs.OK || c.Revision < g.Override.Revision {
 		return nil
 	}
 	var err error

@@ -92,7 +92,8 @@ func (r timelineRequest) run(sh *shard.Shard, now int64) (a timeline, _ error) {
 	if b == nil && err == nil {
 		off, copied, err = sh.Topics.CopyOf(t, id)
 	}
-	if copied = copied && err == nil && group.KeepsDeadLetter(t, off); copied {
+	copied = copied && err == nil && group.KeepsDeadLetter(t, off)
+	if copied {
 		b, i, err = sh.Topics.BlockAt(t, nil, off)
 	}
 	over := b != nil && (copied || b.Expiry(i) <= now) // the message's retention has ended, so it exists only in groups that hold it as a dead letter

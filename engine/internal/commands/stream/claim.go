@@ -62,7 +62,8 @@ func claimTooNew(c *proto.StreamClaim, level uint32) bool {
 
 func applyClaim(sh *shard.Shard, g *group.Group, c *proto.StreamClaim, res *proto.Result) error {
 	k, code := beginClaim(sh, g, c.Consumer)
-	if res.Code = code; code != errs.OK {
+	res.Code = code
+	if code != errs.OK {
 		return nil
 	}
 	room, _ := sh.Store.ReplyBudget()
@@ -112,7 +113,8 @@ func applyClaim(sh *shard.Shard, g *group.Group, c *proto.StreamClaim, res *prot
 			continue
 		case l == nil:
 			off = b.Base + uint64(i)
-			if l = g.Find(off); l != nil {
+			l = g.Find(off)
+			if l != nil {
 				continue // the group acknowledged this entry before its cursor reached it
 			}
 			l = sh.Groups.ForcePending(g, k, b, i, 1)
@@ -135,7 +137,8 @@ func applyClaim(sh *shard.Shard, g *group.Group, c *proto.StreamClaim, res *prot
 
 func applyAutoClaim(sh *shard.Shard, g *group.Group, c *proto.StreamAutoClaim, res *proto.Result) error {
 	k, code := beginClaim(sh, g, c.Consumer)
-	if res.Code = code; code != errs.OK {
+	res.Code = code
+	if code != errs.OK {
 		return nil
 	}
 	room, _ := sh.Store.ReplyBudget()

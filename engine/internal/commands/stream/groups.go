@@ -46,7 +46,8 @@ func applyGroup(sh *shard.Shard, c *proto.StreamGroup, res *proto.Result) error 
 			return nil
 		}
 		if t == nil {
-			if t, res.Code = sh.EnsureTopic([]byte(c.Key)); t == nil {
+			t, res.Code = sh.EnsureTopic([]byte(c.Key))
+			if t == nil {
 				return nil
 			}
 		}

@@ -40,7 +40,8 @@ func (q infoRequest) run(r reader) (*infoResult, error) {
 			return info, err
 		}
 		first := r.Topics.StreamEntry(b, i)
-		if b, i, err = r.Topics.LastLive(t, nil, t.Next(), r.now); b != nil {
+		b, i, err = r.Topics.LastLive(t, nil, t.Next(), r.now)
+		if b != nil {
 			info.First, info.Final = &first, new(r.Topics.StreamEntry(b, i))
 		}
 		return info, err

@@ -57,7 +57,8 @@ func (q pendingRangeRequest) run(r reader) (p pendingResult, err error) {
 	if q.consumer == proto.HTTPConsumer {
 		c = &group.Consumer{} // the HTTP consumer has number 0
 	} else if q.consumer != "" {
-		if c = g.Consumers[q.consumer]; c == nil {
+		c = g.Consumers[q.consumer]
+		if c == nil {
 			return p, nil
 		}
 	}

@@ -116,7 +116,8 @@ func (r reader) add(read *proto.StreamRead, b *block.Block, i uint32, count uint
 	if count > 0 && uint64(len(read.Entries)) == count {
 		return false
 	}
-	if read.Cut = !r.room.ChargeEntry(b.SizeOf(i), !r.room.NonEmpty); !read.Cut {
+	read.Cut = !r.room.ChargeEntry(b.SizeOf(i), !r.room.NonEmpty)
+	if !read.Cut {
 		read.Entries = append(read.Entries, r.Topics.StreamEntry(b, i))
 	}
 	return !read.Cut

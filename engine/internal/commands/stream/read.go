@@ -48,7 +48,8 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 	// Check that every group accepts the consumer before delivering anything.
 	consumers := make([]*group.Consumer, len(groups))
 	for _, g := range groups {
-		if g.RaiseVersion(); !sh.Groups.MakeRoomForConsumer(g, c.Consumer) {
+		g.RaiseVersion()
+		if !sh.Groups.MakeRoomForConsumer(g, c.Consumer) {
 			res.Code = errs.TooManyConsumers
 			return nil
 		}
@@ -106,7 +107,8 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 	}
 	if len(out.Reads) > 0 {
 		out.Reads, out.Rest = room.SplitRest(out.Reads, c.NoAck)
-		if res.Stream = out; cut && sh.Store.Level >= feature.Level5 {
+		res.Stream = out
+		if cut && sh.Store.Level >= feature.Level5 {
 			res.Count = 1
 		}
 		return nil
@@ -129,7 +131,8 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 // canTakeBack reports whether XNACK FORCE could return entries to the groups, should the rest of a NOACK read fail to load.
 func canTakeBack(gs *group.Set, groups []*group.Group) bool {
 	for _, g := range groups {
-		if gs.Fold(g); !takesBack(gs, g) {
+		gs.Fold(g)
+		if !takesBack(gs, g) {
 			return false
 		}
 	}
@@ -150,7 +153,8 @@ func readSkipped(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.Stre
 		if err != nil {
 			return false, false, err
 		}
-		if g.AdvanceSkipped(b, i); b == nil {
+		g.AdvanceSkipped(b, i)
+		if b == nil {
 			break
 		}
 		switch {
@@ -190,8 +194,11 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 	if c.Claim && count > 0 {
 		if gs.Store.Level < feature.Level5 {
 			err = readIdleLevel4(gs, g, k, c.ClaimIdle, count, read, room)
-		} else if err = readIdle(gs, g, k, c.ClaimIdle, count, read, room); read.Cut {
-			return false, err
+		} else {
+			err = readIdle(gs, g, k, c.ClaimIdle, count, read, room)
+			if read.Cut {
+				return false, err
+			}
 		}
 		if err != nil {
 			return false, err
@@ -218,7 +225,8 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 		off, id := b.Base+uint64(i), b.StreamOf(i)
 		if n := g.Skips(b, i); n > 0 { // skip messages of an excluded deployment
 			g.PassUnread(b, i+n)
-			if looks--; looks == 0 {
+			looks--
+			if looks == 0 {
 				break
 			}
 			continue
@@ -270,7 +278,8 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 		}
 		if t.Removed(off) {
 			g.RemoveAsLost(off, l, proto.LostRemoved)
-			if skips--; skips == 0 && gs.Store.Level >= feature.Level8 {
+			skips--
+			if skips == 0 && gs.Store.Level >= feature.Level8 {
 				g.DropTrimmedRetries()
 			}
 			continue
@@ -324,7 +333,8 @@ func readIdleLevel4(gs *group.Set, g *group.Group, k *group.Consumer, idle int64
 				return err
 			}
 		}
-		if count -= uint64(len(offs)); count == 0 {
+		count -= uint64(len(offs))
+		if count == 0 {
 			break
 		}
 	}

@@ -152,7 +152,8 @@ func trimAcked(gs *group.Set, t *topic.Topic, c *proto.Trim, want, to uint64) (n
 		if b, i, err = gs.Topics.FirstLive(t, b, off, now, false); b == nil || err != nil {
 			return n, err
 		}
-		if off = b.Base + uint64(i); off >= to {
+		off = b.Base + uint64(i)
+		if off >= to {
 			return n, nil
 		}
 		if !group.Needed(t, b, i, now) {

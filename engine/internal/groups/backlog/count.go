@@ -30,7 +30,8 @@ func Count(ts *topic.Set, g *group.Group, blocks int, now int64) (count, first u
 		if b, i, err = ts.FirstLive(t, b, off, now, false); err != nil || b == nil {
 			return count, first, err
 		}
-		if off = b.Base + uint64(i); off >= reach || blocks == 0 {
+		off = b.Base + uint64(i)
+		if off >= reach || blocks == 0 {
 			break
 		}
 		for ; off < min(b.End(), reach); off++ {
@@ -123,7 +124,8 @@ func ReadyWhere(gs *group.Set, g *group.Group, selected func(dep uint64) bool, n
 	for dep := range g.Parts {
 		if selected(dep) {
 			n, err := ReadyOf(gs, g, dep, now)
-			if count += n; err != nil {
+			count += n
+			if err != nil {
 				return 0, err
 			}
 		}

@@ -28,7 +28,8 @@ func FirstUnread(ts *topic.Set, g *group.Group, off uint64, now int64, pending, 
 		}
 		off = b.Base + uint64(i)
 		if n := g.Skips(b, i); n > 0 {
-			if looks--; looks == 0 {
+			looks--
+			if looks == 0 {
 				return b, i, nil
 			}
 			off += uint64(n)
@@ -53,7 +54,8 @@ func FirstUndeliveredOf(gs *group.Set, g *group.Group, dep, end uint64, now int6
 		if err != nil || b == nil {
 			return nil, 0, err
 		}
-		if off = b.Base + uint64(i); off >= end {
+		off = b.Base + uint64(i)
+		if off >= end {
 			return nil, 0, nil
 		}
 		if g.Find(off) == nil && proto.Less(after, b.StreamOf(i)) || skips <= 0 {

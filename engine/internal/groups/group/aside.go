@@ -188,7 +188,8 @@ func (gs *Set) firstAside(g *Group, dep uint64) (off uint64, found bool) {
 		return off, off < g.aside.to
 	}
 	b, i, err := gs.Topics.NextOf(g.Topic, dep, g.aside.from, gs.Store.Stamp.Cluster)
-	if store.MustRead(err); b == nil {
+	store.MustRead(err)
+	if b == nil {
 		return 0, false
 	}
 	return b.Base + uint64(i), b.Base+uint64(i) < g.aside.to

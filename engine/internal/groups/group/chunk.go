@@ -471,7 +471,8 @@ func (gs *Set) EncodeChunks(batch lsm.Batch, g *Group) {
 		gs.Pager.saving = append(gs.Pager.saving, c)
 		row := c.unsaved
 		if !c.Evicted() {
-			if row = c.AppendRow(gs.Store.RowBuf[:0], g, gs.Store.Stamp.Cluster); row != nil {
+			row = c.AppendRow(gs.Store.RowBuf[:0], g, gs.Store.Stamp.Cluster)
+			if row != nil {
 				gs.Store.RowBuf = row[:0]
 			}
 		}
@@ -496,10 +497,12 @@ func (g *Group) appendChunks(b []byte, now int64) []byte {
 			b = binary.LittleEndian.AppendUint64(binary.AppendUvarint(b, c.key+1), s.hash)
 			continue
 		}
-		if row = g.pager.open(c).AppendRow(row[:0], g, now); len(row) == 0 {
+		row = g.pager.open(c).AppendRow(row[:0], g, now)
+		if len(row) == 0 {
 			continue
 		}
-		if b = binary.AppendUvarint(b, c.key+1); *g.level >= feature.Level3 {
+		b = binary.AppendUvarint(b, c.key+1)
+		if *g.level >= feature.Level3 {
 			b = binary.LittleEndian.AppendUint64(b, xxhash.Sum64(row))
 		} else {
 			b = codec.AppendBytes(b, row)

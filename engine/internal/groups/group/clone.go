@@ -39,7 +39,8 @@ func (gs *Set) Clone(t *topic.Topic, source *Group) (*Group, error) {
 		c := &chunks[i]
 		*c = *source.Chunks[key]
 		c.group, c.older, c.newer, c.cost, g.Chunks[key] = g, nil, nil, 0, c
-		if c.borrowed = !c.Evicted(); c.borrowed {
+		c.borrowed = !c.Evicted()
+		if c.borrowed {
 			// Mark the copied chunk dirty, so that evicting it keeps its row in memory. The original's stored row may change before it is
 			// read back.
 			c.dirty = true
@@ -107,7 +108,8 @@ func (g *Group) Observe(off uint64, l *Lease) {
 		return
 	}
 	g.fork.Observed++
-	if g.fork.DependOn(l.expiry); l.state == Leased && g.Exhausted(l) && !g.awaitsLimit(off, l) {
+	g.fork.DependOn(l.expiry)
+	if l.state == Leased && g.Exhausted(l) && !g.awaitsLimit(off, l) {
 		g.fork.DependOn(l.deadline)
 	}
 }

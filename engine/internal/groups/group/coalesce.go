@@ -53,7 +53,8 @@ func (gs *Set) ClaimKey(g *Group, off uint64, l *Lease, key uint64) errs.Code {
 		x.holders.Put(key, off)
 		return errs.OK
 	}
-	if g.delivered--; l.count > 1 {
+	g.delivered--
+	if l.count > 1 {
 		g.redelivered--
 	}
 	// Add the message to the key holder's count of coalesced messages only the first time. If it was coalesced before, the holder has

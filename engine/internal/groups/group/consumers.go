@@ -114,7 +114,8 @@ func (g *Group) ConsumerNamed(name string, wall int64) (c *Consumer, isNew bool)
 		g.consumerCount++
 		c = &Consumer{name: name, num: g.consumerCount, active: -1}
 		g.addConsumer(c)
-		if isNew = true; g.pager.gs != nil {
+		isNew = true
+		if g.pager.gs != nil {
 			g.pager.gs.Store.DirtyBytes.Add(int64(len(name)) + 64)
 		}
 	}

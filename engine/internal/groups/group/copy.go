@@ -68,7 +68,8 @@ func (gs *Set) PlanCopy(src *topic.Topic) (*CopyPlan, error) {
 	missing := make(map[uint64]bool)
 	for _, inc := range order.SortedKeys(Of(src).ByInc) {
 		g := Of(src).ByInc[inc]
-		if count += len(g.byNum) + g.tracked + 1; count > 2*limits.CopyEntriesMax {
+		count += len(g.byNum) + g.tracked + 1
+		if count > 2*limits.CopyEntriesMax {
 			return nil, nil
 		}
 		g.Each(func(off uint64, l *Lease) {
@@ -103,7 +104,8 @@ func (gs *Set) CopyGroup(t *topic.Topic, from *Group, p *CopyPlan) error {
 	g.Settings.ExcludeDeployments = slices.Clone(from.Settings.ExcludeDeployments)
 	g.indexExcludes()
 	g.Lost, _ = gs.Audit(from).Lost()
-	if g.Override.Merged = from.Override.Merged; from.Override.Layers != nil {
+	g.Override.Merged = from.Override.Merged
+	if from.Override.Layers != nil {
 		g.Override.Layers = proto.CloneLayers(from.Override.Layers) // copy the push subscriptions' settings too; the leader removes them if no subscription matches the new topic
 		g.Override.Layers.Own = settings.WithoutDeadLetterTopic(g.Override.Layers.Own)
 	}

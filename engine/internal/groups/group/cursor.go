@@ -15,7 +15,8 @@ func (g *Group) AtCursor(ts *topic.Set, now int64) (*block.Block, uint32, error)
 	if err != nil {
 		return nil, 0, err
 	}
-	if g.blockHint = b; b == nil && g.next != g.Topic.Next() {
+	g.blockHint = b
+	if b == nil && g.next != g.Topic.Next() {
 		g.Advance(g.Topic.Next())
 	}
 	return b, i, nil
@@ -219,7 +220,8 @@ func (gs *Set) Seek(g *Group, start *proto.Start, created bool) error {
 		g.RemoveAll(Removal{To: order.Endless, Lost: proto.NotLost, Wanted: notDead, except: kept, sparesNone: g.clearedBySeek(next)})
 	}
 	g.lastID = pos
-	if g.resetCursors(next); created {
+	g.resetCursors(next)
+	if created {
 		g.recordStart()
 	}
 	if g.aside != nil {

@@ -276,7 +276,8 @@ func (gs *Set) SelectDeadLetters(g *Group, f *proto.ParkedFilter, from uint64, l
 	}
 	looks := gs.Store.ScanLimit()
 	g.deadLettersFrom(from, now, func(off uint64, l *Lease) bool {
-		if looks--; looks < 0 {
+		looks--
+		if looks < 0 {
 			next = off
 			return false
 		}
@@ -310,7 +311,8 @@ func (g *Group) unkeep(from, to uint64) {
 		if to>>topic.WordShift == word {
 			mask &= topic.OffsetBit(to) - 1
 		}
-		if mask &= g.Retained[word]; mask != 0 {
+		mask &= g.Retained[word]
+		if mask != 0 {
 			g.Retained.Remove(word, mask)
 			g.Topic.RecheckCopies(word, mask)
 		}

@@ -95,7 +95,8 @@ func (gs *Set) UnreadOf(g *Group, dep, off uint64, now int64) (*block.Block, uin
 		if err != nil || b == nil {
 			return nil, 0, after, err
 		}
-		if off = b.Base + uint64(i); off < to {
+		off = b.Base + uint64(i)
+		if off < to {
 			return b, i, after, nil
 		}
 	}
@@ -282,7 +283,8 @@ func (gs *Set) exclude(g *Group, s *proto.GroupSettings) (errs.Code, error) {
 			continue
 		}
 		p.next = last.from
-		if p.Open = p.Open[:len(p.Open)-1]; len(p.Open) == 0 {
+		p.Open = p.Open[:len(p.Open)-1]
+		if len(p.Open) == 0 {
 			p.Open = nil
 		}
 	}
@@ -373,7 +375,8 @@ func (g *Group) parseParts(r *proto.Reader) {
 func (g *Group) FurthestCursor() uint64 {
 	reach := g.next
 	for _, p := range g.Parts {
-		if reach = max(reach, p.next); p.excluded() {
+		reach = max(reach, p.next)
+		if p.excluded() {
 			reach = max(reach, p.Open[len(p.Open)-1].from)
 		}
 	}

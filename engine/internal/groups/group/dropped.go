@@ -125,7 +125,8 @@ func Needed(t *topic.Topic, b *block.Block, i uint32, now int64) bool {
 		// A group with a roster holds what it has set aside only if it also has a polling consumer, or if
 		// no other group takes the message.
 		if g.MayRestore(off, dep) {
-			if aside++; g.roster.standings == nil || g.roster.asked > 0 || aside == len(Of(t).ByInc) {
+			aside++
+			if g.roster.standings == nil || g.roster.asked > 0 || aside == len(Of(t).ByInc) {
 				return true
 			}
 		}

@@ -188,7 +188,8 @@ func TestCursorSkipsWhatAValkeyConsumerTookAheadOfIt(t *testing.T) {
 			f.gs.Fold(f.g)
 			_, l := f.g.Retry()
 			f.gs.ReadRetry(f.g, f.k, b, i, l, noAck)
-			if wantSkipped("the read"); !noAck {
+			wantSkipped("the read")
+			if !noAck {
 				f.gs.ReadAgain(f.g, f.k, ahead, l)
 				f.gs.AcknowledgePending(f.g, ahead, l)
 				wantSkipped("XACK")

@@ -57,7 +57,8 @@ func (g *Group) LongestIdle(minIdle int64, count int, now, at int64) []uint64 {
 			}
 			return true
 		})
-		if c.idleRankMin = lowest; len(best) >= 2*count {
+		c.idleRankMin = lowest
+		if len(best) >= 2*count {
 			keepBest()
 		}
 	}

@@ -79,7 +79,8 @@ func (gs *Set) checkGroup(g *Group, assert func(bool, string, ...any)) {
 			}
 			switch l.Kind() {
 			case KindLeased:
-				if inflight++; min(l.deadline, l.expiry) > now {
+				inflight++
+				if min(l.deadline, l.expiry) > now {
 					leasedNow++
 				}
 			case KindDeadLetter:
@@ -154,7 +155,8 @@ func (g *Group) assertFolded() {
 
 // assertClean guards code that must not meet the entries that a cleanup has yet to visit.
 func (g *Group) assertClean() {
-	if g.assertFolded(); g.CleaningUp() {
+	g.assertFolded()
+	if g.CleaningUp() {
 		panic("engine: group " + g.Name + " is used before its cleanup is finished")
 	}
 }

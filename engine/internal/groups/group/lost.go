@@ -16,7 +16,8 @@ func (g *Group) countsLosses() bool { return *g.level >= feature.Level4 }
 func (g *Group) Lose(why proto.LossReason, n uint64) {
 	if n > 0 && why != proto.NotLost && g.countsLosses() {
 		proto.LossCounts(&g.Lost)[why] += n
-		if g.dirty = true; !why.Requested() {
+		g.dirty = true
+		if !why.Requested() {
 			g.lastLoss = g.past.stamp.Cluster
 		}
 	}
@@ -58,7 +59,8 @@ func (g *Group) recordsOffsets(why proto.LossReason) bool {
 
 // loseAt is Lose for the message at off.
 func (g *Group) loseAt(off uint64, why proto.LossReason) {
-	if g.Lose(why, 1); g.recordsOffsets(why) {
+	g.Lose(why, 1)
+	if g.recordsOffsets(why) {
 		g.losses.Record(off, off+1, why)
 	}
 }
@@ -238,7 +240,8 @@ func (a Auditor) Lost() (lost proto.Lost, last int64) {
 	if !g.countsLosses() {
 		return lost, 0
 	}
-	if lost, last = g.lostAt(a.Now), g.lastLoss; lost != g.Lost {
+	lost, last = g.lostAt(a.Now), g.lastLoss
+	if lost != g.Lost {
 		last = a.Now
 	}
 	if n := a.expiredUndelivered(); n > 0 {

@@ -142,7 +142,8 @@ func (p *pager) evictIfOver(c *Chunk) {
 func (p *pager) evict(c *Chunk) {
 	g, now := c.group, p.gs.Store.Stamp.Cluster
 	// The stored row reflects lease and message expiries, so process them first to keep the group's counters consistent with it.
-	if g.foldChunk(c, now); c.live == 0 {
+	g.foldChunk(c, now)
+	if c.live == 0 {
 		return
 	}
 	row := c.AppendRow(p.gs.Store.RowBuf[:0], g, now)
@@ -229,7 +230,8 @@ func (p *pager) decode(c *Chunk) (read *Chunk, err error) {
 // Saved releases the in-memory rows of evicted chunks once the checkpoint batch that holds them is committed.
 func (p *pager) Saved() {
 	for _, c := range p.saving {
-		if c.saving = false; !c.dirty {
+		c.saving = false
+		if !c.dirty {
 			c.unsaved = nil
 		}
 	}

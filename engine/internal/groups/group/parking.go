@@ -144,7 +144,8 @@ func (gs *Set) parkUndelivered(g *Group, b *block.Block, i uint32, at int64, lim
 	l.state, l.flags, l.reason, l.epoch = DeadLetter, g.notices.flags(), proto.ParkExpired, g.epoch
 	l.deliveredAt, l.deadline = gs.Store.Stamp.Cluster, at
 	l.expiry = max(b.Expiry(i), policy.keptUntil(at, deleteBy))
-	if l.retained = l.expiry > b.Expiry(i); l.retained {
+	l.retained = l.expiry > b.Expiry(i)
+	if l.retained {
 		g.keep(off)
 	}
 	g.chunk(off).setSize(l.low, uint32(size))
@@ -212,7 +213,8 @@ func (g *Group) parkedBytesAt(now int64) (n uint64) {
 // ParkedUndelivered returns the bytes of the messages that were parked undelivered. percent is their share
 // of the limit once those of the ready messages that expire soon have joined them, at the topic's mean size.
 func (g *Group) ParkedUndelivered(ready uint64, now int64) (bytes, percent uint64) {
-	if bytes = g.parkedBytesAt(now); g.parking == nil {
+	bytes = g.parkedBytesAt(now)
+	if g.parking == nil {
 		return bytes, 0
 	}
 	var soon uint64

@@ -94,7 +94,8 @@ func (s *parkingSchedule) reach(upTo int64) {
 	if upTo <= s.horizon {
 		return
 	}
-	if s.horizon = upTo + leadMax; s.beyond > s.horizon {
+	s.horizon = upTo + leadMax
+	if s.beyond > s.horizon {
 		return
 	}
 	s.near, s.beyond = map[segmentRef]int64{}, order.Never
@@ -192,7 +193,8 @@ func (gs *Set) parkSegment(g *Group, number uint64, upTo, now int64) {
 	before, next, end := g.deadLetters, int64(order.Never), (number+1)<<segmentShift
 	var b *block.Block
 	for off := max(number<<segmentShift, g.NearestCursor()); off < end && (next == order.Never || g.Topic.ExpiresOutOfOrder()); off++ {
-		if b, off = a.firstLive(b, off); b == nil || off >= end {
+		b, off = a.firstLive(b, off)
+		if b == nil || off >= end {
 			break
 		}
 		i := uint32(off - b.Base)
@@ -285,7 +287,8 @@ func earlyStart(due []dueSegment) int64 {
 
 // ParkExpiring parks the undelivered messages that expire up to a time. Call it before the cluster time moves there.
 func (gs *Set) ParkExpiring(upTo int64) {
-	if gs.countUnclaimed(upTo); upTo < gs.parking.next {
+	gs.countUnclaimed(upTo)
+	if upTo < gs.parking.next {
 		return
 	}
 	due, _ := gs.dueSegments(upTo)
@@ -315,7 +318,8 @@ func (gs *Set) ParkAhead() {
 	if later != order.Never {
 		next = min(next, later-leadMax)
 	}
-	if gs.parking.next = next; unread {
+	gs.parking.next = next
+	if unread {
 		gs.parking.next = now
 	}
 }

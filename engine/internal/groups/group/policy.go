@@ -72,14 +72,16 @@ func (g *Group) derive() {
 	p := retryPolicies{others: policyOf(&g.Settings)}
 	var subscribers []settings.Subscriber
 	if l := g.Override.Layers; l != nil {
-		if subscribers = settings.Resolve(&l.Own, &l.Override); len(subscribers) > 0 {
+		subscribers = settings.Resolve(&l.Own, &l.Override)
+		if len(subscribers) > 0 {
 			p = retryPolicies{byDeployment: make(map[uint64]retryPolicy), others: policyOf(&l.Own), retiring: settings.Retiring(&l.Override)}
 		}
 	}
 	var fewest uint64
 	for i := range subscribers {
 		s := &subscribers[i].Group
-		if fewest = settings.Strictest(fewest, uint64(s.MaxDeliveries)); s.Deployment == "" {
+		fewest = settings.Strictest(fewest, uint64(s.MaxDeliveries))
+		if s.Deployment == "" {
 			p.others, p.unpinned = policyOf(s), true
 		} else {
 			p.byDeployment[proto.Deployment(s.Deployment)] = policyOf(s)

@@ -40,7 +40,8 @@ func (g *Group) DueRetries(dep uint64, limit int, now int64) []order.Timer {
 		return !c.Summary.has(func(k entryClass) bool { return receives(k.dep) && c.firstRetry(&k).Before(bound) })
 	}, func(off uint64, l *Lease) {
 		if v, ok := g.View(off, l, now); ok && !v.Idle() && (order.Timer{At: v.Due(), Off: off}).Before(bound) && !g.Topic.Removed(off) && receives(l.dep) {
-			if due = append(due, order.Timer{At: v.Due(), Off: off}); len(due) > 2*limit {
+			due = append(due, order.Timer{At: v.Due(), Off: off})
+			if len(due) > 2*limit {
 				cut()
 			}
 		}
@@ -98,7 +99,8 @@ func (g *Group) Tally(info *proto.GroupInfo, deployment string, now int64) uint6
 			ready++
 		}
 		retryDue = retryDue || v.Kind() == KindWaiting && v.Due() <= now
-		if add(v.Kind(), 1, v.count, v.expiry); !v.Idle() && !t.Removed(off) {
+		add(v.Kind(), 1, v.count, v.expiry)
+		if !v.Idle() && !t.Removed(off) {
 			oldest = min(oldest, off)
 		}
 	})

@@ -24,7 +24,8 @@ func keyRateOf(s *proto.GroupSettings) rate.Limit {
 }
 
 func (g *Group) setRates() {
-	if g.limit = rate.NewLimit(g.Settings.Extra.Get("rate").N, g.Settings.Extra.Get("burst").N); !g.limit.Enabled() {
+	g.limit = rate.NewLimit(g.Settings.Extra.Get("rate").N, g.Settings.Extra.Get("burst").N)
+	if !g.limit.Enabled() {
 		g.bucket = rate.Bucket{}
 	}
 	if l := keyRateOf(&g.Settings); l != g.keyRates.Limit() {
@@ -134,7 +135,8 @@ func (gs *Set) expireKeyBuckets(g *Group, most int) {
 }
 
 func (gs *Set) keyBucketChanged(g *Group, key uint64) {
-	if g.dirty = true; g.keyIndex != nil {
+	g.dirty = true
+	if g.keyIndex != nil {
 		g.keyIndex.KeyChanged(key)
 	}
 	gs.Store.DirtyBytes.Add(keyBucketBytes)
@@ -156,7 +158,8 @@ func (g *Group) appendRates(b []byte) []byte {
 
 // parseRates decodes what appendRates wrote. The group's settings must be set.
 func (g *Group) parseRates(r *proto.Reader) {
-	if g.setRates(); g.limit.Enabled() {
+	g.setRates()
+	if g.limit.Enabled() {
 		g.bucket = rate.ReadBucket(&r.Reader)
 	}
 	if g.keyRates.Limit().Enabled() {

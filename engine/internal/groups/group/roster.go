@@ -139,7 +139,8 @@ func (gs *Set) setStandings(g *Group, layers *proto.SettingsLayers) {
 		return
 	}
 	g.tellIndex(KeyIndex.PrecedenceChanged)
-	if r.standings = standings; g.aside != nil {
+	r.standings = standings
+	if g.aside != nil {
 		g.narrowOlder(gs.sharing(layers))
 	}
 	owed := func(dep uint64) bool { return standings[dep] < settings.Elsewhere }
@@ -167,7 +168,8 @@ func (gs *Set) setStandings(g *Group, layers *proto.SettingsLayers) {
 	if len(r.foreign) == 0 {
 		r.unswept = 0
 	}
-	if g.listAside(); gained {
+	g.listAside()
+	if gained {
 		gs.relieveOthers(g)
 	}
 }
@@ -176,7 +178,8 @@ func (gs *Set) setStandings(g *Group, layers *proto.SettingsLayers) {
 func (g *Group) neverReceivedFrom(dep uint64) uint64 {
 	from := g.next
 	if p := g.Parts[dep]; p != nil {
-		if from = max(from, p.next); p.excluded() {
+		from = max(from, p.next)
+		if p.excluded() {
 			from = max(from, p.Open[len(p.Open)-1].from)
 		}
 	}
@@ -214,7 +217,8 @@ func parseRoster(r *proto.Reader) roster {
 	for range r.Count(13) {
 		dep := r.Uint64()
 		f := &foreigner{parseSpan(r), r.Bool()}
-		if out.foreign[dep] = f; f.asked {
+		out.foreign[dep] = f
+		if f.asked {
 			out.asked++
 		}
 	}

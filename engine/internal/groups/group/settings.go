@@ -71,7 +71,8 @@ func (gs *Set) Configure(g *Group, own, override *proto.GroupSettings, afterSeek
 	s := own
 	if override != nil {
 		layers = &proto.SettingsLayers{Own: *own, Override: *override}
-		if s = proto.EffectiveSettings(layers); !settings.ValidGroup(gs.Store.Level, s, "") {
+		s = proto.EffectiveSettings(layers)
+		if !settings.ValidGroup(gs.Store.Level, s, "") {
 			return errs.BadRequest, nil
 		}
 	}
@@ -171,7 +172,8 @@ func (gs *Set) ApplyOverride(g *Group, c *proto.GroupOverride, created bool) (er
 	}
 	var override *proto.GroupSettings
 	if s := c.Settings; s != nil {
-		if s.NotBefore = 0; created || !g.Subscribed() && !g.Override.Merged {
+		s.NotBefore = 0
+		if created || !g.Subscribed() && !g.Override.Merged {
 			s.StartDelay = s.InitialDelay
 		} else if s.InitialDelay == old.Override.InitialDelay {
 			s.NotBefore = old.Override.NotBefore

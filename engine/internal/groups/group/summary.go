@@ -95,7 +95,8 @@ func (c *Chunk) summarize(shift uint8, now int64, hash uint64) *summary {
 		s.firstExpiry, s.lastExpiry = min(s.firstExpiry, l.expiry), max(s.lastExpiry, l.expiry)
 		s.coalesced, s.cancelled = s.coalesced || l.coalesced, s.cancelled || l.Cancelled()
 		k := s.classOf(l)
-		if k.n++; l.unsent() {
+		k.n++
+		if l.unsent() {
 			k.unsent++
 		}
 		if l.requeued() {

@@ -19,7 +19,8 @@ const sweepBlockCost = 16
 // firstOf returns the offset of a deployment's first live message from an offset on, or order.Endless.
 func (gs *Set) firstOf(g *Group, dep, from uint64) uint64 {
 	b, i, err := gs.Topics.NextOf(g.Topic, dep, from, gs.Store.Stamp.Cluster)
-	if store.MustRead(err); b == nil {
+	store.MustRead(err)
+	if b == nil {
 		return order.Endless
 	}
 	return b.Base + uint64(i)
@@ -63,7 +64,8 @@ func (gs *Set) Sweep() {
 		if g.roster.unswept > 0 {
 			next := gs.sweep(g, g.roster.unswept-1, &left)
 			gs.RecheckWaiters(g)
-			if g.roster.unswept, g.dirty = next+1, true; next < g.Topic.Next() {
+			g.roster.unswept, g.dirty = next+1, true
+			if next < g.Topic.Next() {
 				return
 			}
 		}
@@ -92,7 +94,8 @@ func (gs *Set) sweep(g *Group, from uint64, left *int) uint64 {
 			gs.NoteAcknowledged(g, off)
 		}
 		last, atCursor := b.Base, g.next == off+1
-		if b, off = a.firstLive(b, off+1); b != nil && b.Base != last {
+		b, off = a.firstLive(b, off+1)
+		if b != nil && b.Base != last {
 			*left -= sweepBlockCost
 			gs.Pager.TrimInApply()
 		}
@@ -119,7 +122,8 @@ func (a Auditor) countedElsewhere(b *block.Block, i uint32) bool {
 func (gs *Set) passReceived(g *Group, end uint64) {
 	a := gs.Audit(g)
 	gs.Fold(g)
-	if a.CatchUp(); g.next >= end || g.cleanup.reopens() {
+	a.CatchUp()
+	if g.next >= end || g.cleanup.reopens() {
 		return
 	}
 	b, off := a.firstLive(g.blockHint, g.next)

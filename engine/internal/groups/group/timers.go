@@ -44,7 +44,8 @@ func (g *Group) indexSummary(c *Chunk) {
 
 // schedule pushes a timer for an unacknowledged message that has just changed.
 func (g *Group) schedule(h *order.Timers, t order.Timer) {
-	if h.PushUnlessNever(t); g.overgrown(len(*h)) {
+	h.PushUnlessNever(t)
+	if g.overgrown(len(*h)) {
 		g.rebuild()
 	}
 }
@@ -78,7 +79,8 @@ func (g *Group) compactHeaps() {
 // rebuild recreates the group's timer heaps from its unacknowledged messages.
 func (g *Group) rebuild() {
 	for _, h := range []*order.Timers{&g.leaseEnds, &g.retries, &g.ready, &g.Expiring} {
-		if *h = (*h)[:0]; cap(*h) > 4*g.indexed+4096 {
+		*h = (*h)[:0]
+		if cap(*h) > 4*g.indexed+4096 {
 			*h = nil // free the array: evicting the group's chunks has left it oversized
 		}
 	}
@@ -226,7 +228,8 @@ func (g *Group) RetryOf(dep uint64) (uint64, *Lease) {
 		return 0, nil
 	}
 	off, l, dropped := g.firstReady(h)
-	if g.readyParts -= dropped; l == nil {
+	g.readyParts -= dropped
+	if l == nil {
 		delete(g.readyOf, dep)
 	}
 	return off, l

@@ -71,7 +71,8 @@ func (c *liveCursor) seek(off uint64) uint64 {
 	if off > c.at {
 		b, i, err := c.topics.FirstLive(c.topic, c.block, off, c.now, false)
 		store.MustRead(err)
-		if c.block, c.at = b, order.Endless; b != nil {
+		c.block, c.at = b, order.Endless
+		if b != nil {
 			c.at = b.Base + uint64(i)
 		}
 	}

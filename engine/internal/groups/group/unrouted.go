@@ -97,12 +97,14 @@ func (gs *Set) nextUnclaimed() int64 {
 func (gs *Set) countUnclaimed(upTo int64) {
 	for gs.unclaimed.Due(upTo) {
 		t := gs.unclaimedAt(gs.unclaimed[0])
-		if gs.unclaimed.Pop(); t == nil {
+		gs.unclaimed.Pop()
+		if t == nil {
 			continue
 		}
 		t.SetUnclaimedAt(0)
 		b, _, err := gs.Topics.FirstLive(t, nil, 0, gs.Store.Stamp.Cluster, false)
-		if store.MustRead(err); b != nil && gs.awaitsGroup(t) {
+		store.MustRead(err)
+		if b != nil && gs.awaitsGroup(t) {
 			gs.Ensure(t, []byte(census.UnroutedGroup), false)
 		}
 	}

@@ -44,7 +44,8 @@ func (gs *Set) keepByDefault(t *topic.Topic) {
 	}
 	if gs.awaitsGroup(t) {
 		b, i, err := gs.Topics.FirstLive(t, nil, 0, gs.Store.Stamp.Cluster, false)
-		if store.MustRead(err); b != nil {
+		store.MustRead(err)
+		if b != nil {
 			gs.expectGroupBy(t, b.Expiry(i))
 		}
 	}
@@ -58,7 +59,8 @@ func (gs *Set) recordPromises(g *Group) {
 			if l.expiry == order.Never {
 				return
 			}
-			if l.deleteBy = l.expiry; !l.retained && !g.Topic.Removed(off) { // otherwise its block may be gone
+			l.deleteBy = l.expiry
+			if !l.retained && !g.Topic.Removed(off) { // otherwise its block may be gone
 				at, i, err := gs.Topics.BlockAt(g.Topic, b, off)
 				store.MustRead(err)
 				b, l.deleteBy = at, g.promise(at, i)

@@ -68,7 +68,8 @@ func (x *Index) reindex(s *segment) {
 	}
 	for until := x.scanned + stepVisits; off < end && len(live.entries) < room && x.scanned < until; x.gs.Pager.TrimInApply() {
 		b, i, err := x.gs.Topics.FirstLive(x.g.Topic, x.hint, off, x.gs.Store.Stamp.Cluster, false)
-		if store.MustRead(err); b == nil {
+		store.MustRead(err)
+		if b == nil {
 			off = end
 			break
 		}

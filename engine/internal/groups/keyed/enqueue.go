@@ -25,7 +25,8 @@ func (x *Index) enqueue(from, to uint64, room, work int) (end uint64, exhausted 
 	added.entries = slices.Grow(added.entries, min(int(max(to, from)-from), room, fits))
 	for now := gs.Store.Stamp.Cluster; from < to; {
 		b, i, err := gs.Topics.FirstLive(t, x.hint, from, now, false)
-		if store.MustRead(err); b == nil {
+		store.MustRead(err)
+		if b == nil {
 			break
 		}
 		x.hint, work = b, work-blockWork
@@ -39,7 +40,8 @@ func (x *Index) enqueue(from, to uint64, room, work int) (end uint64, exhausted 
 				to, exhausted = from, work <= 0
 				break
 			}
-			if work--; !x.undelivered(b, i) {
+			work--
+			if !x.undelivered(b, i) {
 				continue
 			}
 			id := queueOf(b, i)

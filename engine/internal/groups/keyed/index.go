@@ -274,7 +274,8 @@ func (x *Index) reconcile(off uint64, l *group.Lease) {
 func (x *Index) count(off uint64, p pendingEntry, n int32) {
 	q := x.open(p.key).queue(p.dep)
 	if p.leased {
-		if q.leases += n; p.redelivered {
+		q.leases += n
+		if p.redelivered {
 			q.redeliveries += n
 		}
 		return
@@ -317,7 +318,8 @@ func (x *Index) liveBlockFrom(base, off uint64) *block.Block {
 		if err == nil && b != nil && off >= b.End() { // the block was split after it was indexed
 			b, err = x.gs.Topics.BlockFor(t, off)
 		}
-		if store.MustRead(err); b == nil || off < b.Base {
+		store.MustRead(err)
+		if b == nil || off < b.Base {
 			return nil
 		}
 		x.hint = b

@@ -45,7 +45,8 @@ func (f *fixture) receive() (offs []uint64) {
 		}
 		v := &proto.ReceiveView{Max: 1, Visibility: 60_000}
 		ds, err := Receive(f.gs, f.g, v, nil, 1, &proto.ReplyBudget{Left: proto.AnswerBytes}, new(f.gs.SkipBudgetOf(f.g)))
-		if f.Must(err); len(ds) == 0 {
+		f.Must(err)
+		if len(ds) == 0 {
 			return offs
 		}
 		offs = append(offs, ds[0].Receipt.Offset)

@@ -105,7 +105,8 @@ func Receive(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Del
 			continue
 		} else {
 			var granted bool
-			if ds, granted = gs.DeliverAgain(ds, g, v, x.pendingBlock(off), off, l, bytes, &oneLast); !granted {
+			ds, granted = gs.DeliverAgain(ds, g, v, x.pendingBlock(off), off, l, bytes, &oneLast)
+			if !granted {
 				break
 			}
 		}

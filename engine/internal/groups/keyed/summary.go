@@ -123,7 +123,8 @@ func (x *Index) describe(k *keyTally, now int64) (d proto.Delivery, ok bool) {
 	if k.pending != order.Endless {
 		b, l := x.pendingBlock(k.pending), g.Find(k.pending)
 		d, ok = gs.RedeliveryIn(b, uint32(k.pending-b.Base), g, l), true
-		if k.Count, k.Error = l.Count(), g.RecordedError(k.pending, l); !l.Running() && l.Due() != order.Never {
+		k.Count, k.Error = l.Count(), g.RecordedError(k.pending, l)
+		if !l.Running() && l.Due() != order.Never {
 			k.NextAt = gs.Store.WallAt(l.Due())
 		}
 	}

@@ -65,7 +65,8 @@ func (l *Ledger) Unmark(off uint64) bool {
 			i++
 		}
 	}
-	if rest.N = rest.To - rest.From; rest.N > 0 {
+	rest.N = rest.To - rest.From
+	if rest.N > 0 {
 		l.insert(i, rest)
 	}
 	return true
@@ -87,7 +88,8 @@ func (l *Ledger) insert(i int, c Credit) {
 		l.Credits[i-1].To, l.Credits[i-1].N = c.To, l.Credits[i-1].N+c.N
 		return
 	}
-	if l.Credits = slices.Insert(l.Credits, i, c); len(l.Credits) <= creditsMax {
+	l.Credits = slices.Insert(l.Credits, i, c)
+	if len(l.Credits) <= creditsMax {
 		return
 	}
 	s, k := l.Credits, 0

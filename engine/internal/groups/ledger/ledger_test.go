@@ -26,7 +26,8 @@ func TestLedgerNeverOvercounts(t *testing.T) {
 				missed++
 			}
 		}
-		if counted += l.Close(uint64(low + 10)); counted > missed || missed-counted > 200 || len(l.Credits) > creditsMax {
+		counted += l.Close(uint64(low + 10))
+		if counted > missed || missed-counted > 200 || len(l.Credits) > creditsMax {
 			t.Fatalf("at %d: counted %d of %d with %d credits", low, counted, missed, len(l.Credits))
 		}
 		in := proto.NewReader(l.Append(nil))

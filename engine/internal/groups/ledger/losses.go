@@ -76,7 +76,8 @@ func (l *Losses) Record(from, to uint64, why proto.LossReason) {
 func (l *Losses) RecordUnreceived(received *Ledger, to uint64, why proto.LossReason) {
 	at := received.Low
 	for _, c := range received.Credits {
-		if l.Record(at, min(c.From, to), why); !c.full() {
+		l.Record(at, min(c.From, to), why)
+		if !c.full() {
 			l.Record(c.From, min(c.To, to), Uncertain)
 		}
 		at = c.To
@@ -93,7 +94,8 @@ func (l *Losses) Forget(off uint64) {
 
 // DropBelow removes the ranges that lie wholly below off.
 func (l *Losses) DropBelow(off uint64) {
-	if *l = (*l)[l.search(off):]; len(*l) == 0 {
+	*l = (*l)[l.search(off):]
+	if len(*l) == 0 {
 		*l = nil
 	}
 }

@@ -21,7 +21,8 @@ func TestLossesKeepTheLastReasonOfEachOffset(t *testing.T) {
 			model[from+i] = why
 		}
 		row := proto.NewReader(l.Append(nil))
-		if l = ParseLosses(&row); row.Err() != nil {
+		l = ParseLosses(&row)
+		if row.Err() != nil {
 			t.Fatal(row.Err())
 		}
 		for off, want := range model {

@@ -80,7 +80,8 @@ func TestKeysReload(t *testing.T) {
 		sum, reloadedSum := k.Sum(), reloaded.Sum()
 		want, _ := reloaded.Expire(1 << 40)
 		var got uint64
-		if got, more = k.Expire(1 << 40); got != want || sum != reloadedSum {
+		got, more = k.Expire(1 << 40)
+		if got != want || sum != reloadedSum {
 			t.Fatalf("expired key %d with sum %x, and after reloading %d with %x", got, sum, want, reloadedSum)
 		}
 	}

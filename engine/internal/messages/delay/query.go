@@ -95,7 +95,8 @@ func (dq *Set) List(t *topic.Topic, cursor string, filter *proto.MessageFilter, 
 			if at.Topic > t.Inc {
 				at.Due++
 			}
-			if looks--; looks < 0 {
+			looks--
+			if looks < 0 {
 				if next := (movedItem{at.Due, MessageRef{Topic: t.Inc}}); addMoved(next) {
 					last = next
 				}
@@ -127,7 +128,8 @@ func (dq *Set) List(t *topic.Topic, cursor string, filter *proto.MessageFilter, 
 				if !after.before(m) || dq.Changes.find(m.key) != nil || t.PurgedDelayed(at.Index, m.key.Pos) {
 					continue
 				}
-				if looks--; looks < 0 || !addMoved(m) || !add(m, run) {
+				looks--
+				if looks < 0 || !addMoved(m) || !add(m, run) {
 					return cut()
 				}
 			}

@@ -222,7 +222,8 @@ func (dq *Set) Waits(x topic.DelayedEntry, runs []block.RefRun, s *store.State) 
 // stagedReferenced reports whether any delayed message published by log entry x is referenced by a block that this checkpoint keeps.
 func (dq *Set) stagedReferenced(places *store.Cursor, x topic.DelayedEntry, gone *topic.GoneBlocks, s *store.State) (_ bool, err error) {
 	of := dq.Store.Key(store.RowPlace, x.Topic, x.Index)
-	if gone.Delayed[x] = places.SeekGE(of) && bytes.HasPrefix(places.Key(), of); !gone.Delayed[x] {
+	gone.Delayed[x] = places.SeekGE(of) && bytes.HasPrefix(places.Key(), of)
+	if !gone.Delayed[x] {
 		return false, places.Err()
 	}
 	blocks := dq.Store.Cursor(dq.Store.Key(store.RowBlock, x.Topic), dq.Store.Key(store.RowBlock, x.Topic+1))

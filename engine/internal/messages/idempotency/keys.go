@@ -266,7 +266,8 @@ func (ik *Keys) Load(scan store.ScanFunc) error {
 			flush(1)
 			at = b
 		}
-		if hashes = append(hashes, k.Hash); len(hashes) == NewKeysMax {
+		hashes = append(hashes, k.Hash)
+		if len(hashes) == NewKeysMax {
 			flush(float64(k.Hash.Row()+1) / dedup.RowsPerBucket)
 		}
 		return nil

@@ -180,7 +180,8 @@ func (pb *Publisher) PublishEach(t *topic.Topic, _ proto.StreamID, res *proto.Re
 		if err := pb.PublishAt(t, id, &one); err != nil {
 			return err
 		}
-		if codes[i] = one.Code; one.Code != errs.OK {
+		codes[i] = one.Code
+		if one.Code != errs.OK {
 			continue
 		}
 		if added == 0 {

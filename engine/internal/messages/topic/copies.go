@@ -107,7 +107,8 @@ func (t *Topic) withoutRemoved(word, mask uint64) uint64 {
 // ReleaseCopies ends the review of a word. It forgets the copies that no retained dead letter
 // needs, and returns them for the checkpoint to delete.
 func (ts *Set) ReleaseCopies(t *Topic, word, retained uint64) (obsolete uint64) {
-	if delete(t.recheck, word); len(t.recheck) == 0 {
+	delete(t.recheck, word)
+	if len(t.recheck) == 0 {
 		t.recheck = nil
 	}
 	obsolete = t.Copied[word] &^ t.withoutRemoved(word, retained)

@@ -127,7 +127,8 @@ func (p *payloadReader) seek(d *proto.Delivery) (bool, error) {
 		return false, err
 	}
 	p.refs.begin(payload)
-	if p.rest = proto.NewReader(payload); p.rest.Byte() != store.RowVersion {
+	p.rest = proto.NewReader(payload)
+	if p.rest.Byte() != store.RowVersion {
 		return false, fmt.Errorf("engine: payload of topic %d at offset %d: %w", topic, b.Base, proto.ErrMalformed)
 	}
 	p.block, p.next, p.end = b, b.Base, b.Base+p.rest.Uvarint()
@@ -157,11 +158,13 @@ func (p *payloadReader) load(d *proto.Delivery) (bool, error) {
 // fill puts the next record of r into d. index is the log entry that carried the record.
 func fill(d *proto.Delivery, r *proto.Reader, index uint64) error {
 	var rec proto.Record
-	if proto.ParseRecord(r, &rec); r.Failed {
+	proto.ParseRecord(r, &rec)
+	if r.Failed {
 		return fmt.Errorf("engine: record at offset %d of topic %d, from entry %d: %w", d.Receipt.Offset, d.Receipt.Topic, index, proto.ErrMalformed)
 	}
 	proto.FillDelivery(d, &rec)
-	if proto.SourceOf(d).Index = index; d.Body == nil {
+	proto.SourceOf(d).Index = index
+	if d.Body == nil {
 		d.Body = []byte{}
 	}
 	return nil
@@ -260,7 +263,8 @@ func (ts *Set) loadStaged(ds []proto.Delivery) (ok bool, err error) {
 			}
 			detach(d)
 			r.Bytes()
-			if rest = rest[1:]; len(rest) == 0 || rest[0].ID.Kind != proto.KindDelayed || rest[0].ID.Index != index || rest[0].Receipt.Topic != topic {
+			rest = rest[1:]
+			if len(rest) == 0 || rest[0].ID.Kind != proto.KindDelayed || rest[0].ID.Index != index || rest[0].Receipt.Topic != topic {
 				break
 			}
 		}

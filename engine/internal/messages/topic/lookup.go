@@ -134,7 +134,8 @@ func (ts *Set) FirstLive(t *Topic, hint *block.Block, off uint64, now int64, adv
 		hint = t.front
 	}
 	for expired := 0; ; {
-		if off = t.skipMarked(off); off >= t.next && !ts.Store.SeeLaterRows {
+		off = t.skipMarked(off)
+		if off >= t.next && !ts.Store.SeeLaterRows {
 			break
 		}
 		b := hint

@@ -23,7 +23,8 @@ func (ts *Set) Create(name string) *Topic {
 // Delete removes a topic, and reports whether that has freed its name. The next checkpoint deletes
 // its rows.
 func (ts *Set) Delete(t *Topic) (freed bool) {
-	if freed = ts.ByName[t.Name] == t; freed {
+	freed = ts.ByName[t.Name] == t
+	if freed {
 		delete(ts.ByName, t.Name)
 	}
 	delete(ts.ByInc, t.Inc)

@@ -288,14 +288,16 @@ func parseStreamPart(r *proto.Reader) streamState {
 	f := r.Flags(8)
 	s := streamState{rewound: f&1 != 0, expires: f&2 != 0, expiresOutOfOrder: f&4 != 0, dropping: f&8 != 0, added: r.Uvarint(), maxDeleted: r.StreamID(),
 		version: r.Uvarint(), expireAt: r.Varint(), expireWall: r.Varint(), lastExpiry: r.Varint()}
-	if s.usage = (Usage{Streamed: f&16 != 0, Coalesces: f&32 != 0}); f&64 != 0 {
+	s.usage = (Usage{Streamed: f&16 != 0, Coalesces: f&32 != 0})
+	if f&64 != 0 {
 		s.usage.IdempotentUntil, s.usage.KeyedUntil = r.Varint(), r.Varint()
 		if s.usage.IdempotentUntil == 0 && s.usage.KeyedUntil == 0 {
 			r.Fail()
 		}
 	}
 	if f&128 != 0 {
-		if s.watched = r.Uvarint(); s.watched == 0 {
+		s.watched = r.Uvarint()
+		if s.watched == 0 {
 			r.Fail()
 		}
 	}

@@ -61,7 +61,8 @@ func (ts *Set) seekID(t *Topic, id proto.StreamID) (off uint64, err error) {
 	beyond := func(b *block.Block) bool { return proto.Less(id, b.Stream) }
 	b := t.openBlock
 	if b == nil || b.Count == 0 || beyond(b) {
-		if b, err = ts.search(t, beyond, store.RowByStream, t.Inc, id.Ms, id.Seq, ^uint64(0)); b == nil {
+		b, err = ts.search(t, beyond, store.RowByStream, t.Inc, id.Ms, id.Seq, ^uint64(0))
+		if b == nil {
 			return t.first, err
 		}
 	}
@@ -86,7 +87,8 @@ func (ts *Set) search(t *Topic, beyond func(*block.Block) bool, kind byte, key .
 	}
 	var found *block.Block
 	for steps := 0; lo < hi; steps++ {
-		if probe = max(probe, lo); probe >= hi || steps > indexStride {
+		probe = max(probe, lo)
+		if probe >= hi || steps > indexStride {
 			probe = lo + (hi-lo)/2
 		}
 		switch b, err := ts.storedBlock(t, probe, end); {

@@ -87,7 +87,8 @@ func TestLookupsDoNotDependOnIndexRows(t *testing.T) {
 // offsetIn returns a function that turns the result of a lookup into an offset, or -1.
 func offsetIn(l *topictest.Log) func(*block.Block, uint32, error) int {
 	return func(b *block.Block, i uint32, err error) int {
-		if l.Must(err); b == nil {
+		l.Must(err)
+		if b == nil {
 			return -1
 		}
 		return int(b.Base) + int(i)

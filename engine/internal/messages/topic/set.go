@@ -120,7 +120,8 @@ func (ts *Set) Save(batch lsm.Batch) (purged bool, err error) {
 // leader deletes it under a watch.
 func (ts *Set) MarkMetadataChanged(t *Topic) {
 	watched := t.WatchVersion()
-	if ts.MarkChanged(t); ts.Store.Level >= feature.Level6 && t.published > 0 {
+	ts.MarkChanged(t)
+	if ts.Store.Level >= feature.Level6 && t.published > 0 {
 		t.watched = watched
 	}
 }

@@ -14,7 +14,8 @@ func (ts *Set) EstimateBytes(t *Topic, now int64) (int, error) {
 		if b == nil {
 			break
 		}
-		if off = b.Base + uint64(i); samples == 0 {
+		off = b.Base + uint64(i)
+		if samples == 0 {
 			stride = 1 + (t.next-off-1)/sizeSamples
 		}
 		bytes, samples = bytes+b.SizeOf(i), samples+1

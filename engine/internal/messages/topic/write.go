@@ -224,7 +224,8 @@ func (ts *Set) SetDropping(t *Topic, on bool) {
 func (ts *Set) blockOf(t *Topic, n int) *block.Block {
 	if t.openBlock == nil {
 		t.openBlock = &block.Block{Topic: t.Inc, Base: t.next, Index: ts.Store.Index, Cluster: ts.Store.Stamp.Cluster, Wall: ts.Store.Stamp.Wall, Data: ts.Store.Entry, Starts: make([]uint32, 0, n)}
-		if t.ranges = t.ranges[:0]; ts.detached {
+		t.ranges = t.ranges[:0]
+		if ts.detached {
 			t.openBlock.Detach()
 		}
 		ts.Open, t.appender = append(ts.Open, t), ts.Store.Origin

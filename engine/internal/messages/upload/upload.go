@@ -91,7 +91,8 @@ func (us *Set) AddPart(r *proto.Reader, end uint32, res *proto.Result) {
 		return
 	}
 	us.NewParts = append(us.NewParts, Part{u.Topic, u.ID, number, data, end - uint32(len(data))})
-	if us.Staged.add(u.ID, data); u.Topic == 0 {
+	us.Staged.add(u.ID, data)
+	if u.Topic == 0 {
 		budget.Transient(budget.Buffer(u.Bytes))
 	}
 	u.Parts++
@@ -217,7 +218,8 @@ func ParseLargeRow(row []byte) (l NewLarge, index uint64, err error) {
 // HoldParts keeps the running checkpoint from deleting the parts of these messages. They are dead
 // letters whose records, which name their uploads, cannot be read.
 func (us *Set) HoldParts(messages map[proto.MessageID]bool) error {
-	if us.held = make(map[uint64]bool); len(messages) == 0 {
+	us.held = make(map[uint64]bool)
+	if len(messages) == 0 {
 		return nil
 	}
 	return us.Store.Scan(store.RowLarge, func(key, row []byte) error {

@@ -33,7 +33,8 @@ func NewWriter(propose func([][]byte) ([]proto.Result, error), open proto.Comman
 func (u *Writer) Write(b []byte) (int, error) {
 	for rest := b; len(rest) > 0; {
 		n := min(len(rest), limits.PartBytes-len(u.part))
-		if u.part, rest = append(u.part, rest[:n]...), rest[n:]; len(u.part) == limits.PartBytes {
+		u.part, rest = append(u.part, rest[:n]...), rest[n:]
+		if len(u.part) == limits.PartBytes {
 			u.endPart()
 		}
 		if len(u.pending) == partsPerEntry {

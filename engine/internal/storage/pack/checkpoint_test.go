@@ -71,7 +71,8 @@ func TestRecyclingExcludesReaders(t *testing.T) {
 	var p *Set
 	var recycled string
 	p = New(Options{FS: vfs.NewMem(), Log: recycleHook{recycle: func(name string) error {
-		if recycled = name; p.mu.TryRLock() {
+		recycled = name
+		if p.mu.TryRLock() {
 			p.mu.RUnlock()
 			t.Error("a segment can be read while it is recycled")
 		}

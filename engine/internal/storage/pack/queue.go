@@ -130,7 +130,8 @@ func (q *packQueue) write() {
 		q.mu.Unlock()
 		err := c.write()
 		q.mu.Lock()
-		if q.err = err; err == nil {
+		q.err = err
+		if err == nil {
 			q.waiting = append(q.waiting[:0], q.waiting[1:]...)
 			q.written++
 			if cap(c.buf) <= 2*packChunk && len(q.spare) < packWaiting {

@@ -109,7 +109,8 @@ func (p *Set) use(number uint64, do func(f vfs.File) error) error {
 	p.mu.RUnlock()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if f = p.open[number]; f == nil {
+	f = p.open[number]
+	if f == nil {
 		if p.open == nil {
 			return fs.ErrClosed
 		}

@@ -21,7 +21,8 @@ func (p *Set) NewReadAhead() *ReadAhead { return &ReadAhead{set: p, reads: make(
 // isolated blocks cost no extra I/O.
 func (r *ReadAhead) Read(topic, base uint64, at Place) ([]byte, error) {
 	w := window{at.Pack, at.offset / aheadBytes}
-	if r.reads[w]++; r.reads[w] == 2 {
+	r.reads[w]++
+	if r.reads[w] == 2 {
 		// Prefetching is only a hint. The read below reports any error.
 		_ = r.set.use(w.pack, func(f vfs.File) error { return f.Prefetch(int64(w.number*aheadBytes), aheadBytes) })
 	}

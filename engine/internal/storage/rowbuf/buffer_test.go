@@ -88,7 +88,8 @@ func testBuffer(t *testing.T, cacheBytes int64) {
 			keys[fmt.Sprintf("%04d/%d", objects[0], rng.IntN(200))] = true
 		}
 		for _, key := range slices.Sorted(maps.Keys(keys)) {
-			if model[key] = strings.Repeat("v", rng.IntN(4)*70); model[key] == "" {
+			model[key] = strings.Repeat("v", rng.IntN(4)*70)
+			if model[key] == "" {
 				delete(model, key)
 			}
 			delta = appendRow(delta, key, []byte(model[key]))
@@ -171,7 +172,8 @@ func TestHashCoversEveryWrite(t *testing.T) {
 		func(b *Buffer) { b.Delete([]byte("l")); b.Drop([]byte("k")) },
 	} {
 		b := New(nil, nil, 0, nil)
-		if write(b); seen[b.Hash] {
+		write(b)
+		if seen[b.Hash] {
 			t.Errorf("history %d has the hash of another", i)
 		}
 		seen[b.Hash] = true

@@ -205,7 +205,8 @@ func (c *cache) insert(b *bucket, key []byte, hash uint32, value []byte, flags b
 	}
 	size := recordHeader + len(key) + len(value)
 	if size > cap(b.data)-len(b.data) || 4*b.slots >= 3*len(b.index) {
-		if c.rebuild(b, size); size > cap(b.data)-len(b.data) {
+		c.rebuild(b, size)
+		if size > cap(b.data)-len(b.data) {
 			c.noteUncached(b, hash)
 			return
 		}

@@ -119,14 +119,16 @@ func TestCacheKeepsHotRowsWithinItsLimit(t *testing.T) {
 		var missed int64
 		for i := range rows {
 			f.Get(keyOf(i))
-			if f.Get(keyOf(i)); i%100 == 0 {
+			f.Get(keyOf(i))
+			if i%100 == 0 {
 				missed += f.misses(rows, hot)
 			}
 			if used, _ := f.CacheBytes(); used > limit+limit/8 {
 				t.Fatalf("%d bytes are cached with a limit of %d", used, limit)
 			}
 		}
-		if f.misses(rows, rows+100); missed > rows/10 {
+		f.misses(rows, rows+100)
+		if missed > rows/10 {
 			t.Errorf("%d of %d reads of hot rows reached Pebble", missed, rows)
 		}
 	}
@@ -162,8 +164,10 @@ func BenchmarkResidentRows(b *testing.B) {
 		b.Run(name, func(b *testing.B) {
 			for i := 0; b.Loop(); i++ {
 				key := keys[i%rows*keyLen:][:keyLen]
-				if f.Get(key); name == "set" {
-					if f.Set(key, value); f.Bytes() > 32<<20 {
+				f.Get(key)
+				if name == "set" {
+					f.Set(key, value)
+					if f.Bytes() > 32<<20 {
 						f.write(0, 0)
 					}
 				}

@@ -54,7 +54,8 @@ func (s *store) Step(from, to []byte, skips *kv.Skips, visit func(key, value []b
 			strides.limit = nil
 		}
 		value, err := it.ValueAndErr()
-		if rows++; err != nil || !visit(it.Key()[len(s.prefix):], value) {
+		rows++
+		if err != nil || !visit(it.Key()[len(s.prefix):], value) {
 			return nil, err
 		}
 	}

@@ -54,7 +54,8 @@ type block struct {
 // row returns a key and its value, which is nil for a deletion.
 func (b *block) row(i int) (key, value []byte) {
 	r := codec.Reader{Rest: b.data[b.starts[i]:]}
-	if key, value = r.Bytes(), r.Bytes(); len(value) == 0 {
+	key, value = r.Bytes(), r.Bytes()
+	if len(value) == 0 {
 		return key, nil
 	}
 	return key, value[:len(value):len(value)]
@@ -86,7 +87,8 @@ func (s *Staged) Add(piece []byte) {
 		s.unsorted = s.unsorted || bytes.Compare(key, s.last) <= 0
 		s.last, b.starts = key, append(b.starts, uint32(end))
 	}
-	if s.partial = b.data[end:]; len(b.starts) > 0 {
+	s.partial = b.data[end:]
+	if len(b.starts) > 0 {
 		s.blocks = append(s.blocks, b)
 	}
 	s.rows, s.bytes = s.rows+len(b.starts), s.bytes+end+len(b.starts)*stagedRowOverhead
@@ -137,7 +139,8 @@ func (c *cursor) valid() bool { return len(c.blocks) > 0 }
 func (c *cursor) row() (key, value []byte) { return c.blocks[0].row(c.i) }
 
 func (c *cursor) next() {
-	if c.i++; c.i == len(c.blocks[0].starts) {
+	c.i++
+	if c.i == len(c.blocks[0].starts) {
 		c.blocks, c.i = c.blocks[1:], 0
 	}
 }
@@ -191,7 +194,8 @@ func (s *spliced) Step(from, to []byte, skips *kv.Skips, visit func(key, value [
 	case paused == nil:
 		visitBelow(to)
 	default:
-		if visitBelow(paused); more {
+		visitBelow(paused)
+		if more {
 			resume = paused
 		}
 	}

@@ -95,7 +95,8 @@ func (s *store) load(budget int64) error {
 		s.cache.fill(key, value)
 		return true
 	})
-	if s.loadFrom = next; err == nil && next == nil {
+	s.loadFrom = next
+	if err == nil && next == nil {
 		s.cache.endLoad()
 	}
 	return err

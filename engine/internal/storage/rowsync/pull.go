@@ -127,7 +127,8 @@ func (p *puller) replace(spans []span, size uint64) error {
 		}
 		rows = rows[s.size:]
 	}
-	if p.need += int64(p.batch.Len()) + rowOverhead*int64(p.batch.Count()); p.need > p.room {
+	p.need += int64(p.batch.Len()) + rowOverhead*int64(p.batch.Count())
+	if p.need > p.room {
 		return nil
 	}
 	return p.batch.Commit(pebble.NoSync)
@@ -139,7 +140,8 @@ func (p *puller) merge(s span, rows []byte) error {
 	for p.old.seek(s.from); len(r.Rest) > 0 && !r.Failed; {
 		key, value := r.Bytes(), r.Bytes()
 		same := false
-		if p.deleteBefore(key); it.Valid() && bytes.Equal(it.Key(), key) {
+		p.deleteBefore(key)
+		if it.Valid() && bytes.Equal(it.Key(), key) {
 			old, err := it.ValueAndErr()
 			if err != nil {
 				return err

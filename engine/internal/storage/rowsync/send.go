@@ -49,7 +49,8 @@ func (s *scanner) scan(from, to []byte, visit func(key, row []byte) bool) error 
 		if err != nil {
 			return err
 		}
-		if s.row = codec.AppendBytes(codec.AppendBytes(s.row[:0], s.it.Key()), value); !visit(s.it.Key(), s.row) {
+		s.row = codec.AppendBytes(codec.AppendBytes(s.row[:0], s.it.Key()), value)
+		if !visit(s.it.Key(), s.row) {
 			break
 		}
 	}

@@ -95,14 +95,16 @@ func (c *cursor) seek(key []uint64) bool {
 func (c *cursor) move(by int) bool {
 	level := 0
 	for c.path[0].at += by; c.path[level].at < 0 || c.path[level].at >= c.node(level).count(); {
-		if level++; level > int(c.top) {
+		level++
+		if level > int(c.top) {
 			return false
 		}
 		c.path[level].at += by | 1 // 0 continues forwards
 	}
 	for ; level > 0; level-- {
 		n := c.load(c.node(level).child(c.path[level].at), level-1)
-		if c.path[level-1].frame, c.path[level-1].at = n.frame, 0; by < 0 {
+		c.path[level-1].frame, c.path[level-1].at = n.frame, 0
+		if by < 0 {
 			c.path[level-1].at = n.count() - 1
 		}
 	}
@@ -168,7 +170,8 @@ func (c *cursor) insert(level, at int, key, value []uint64) {
 	if level == 0 && at == n.count() {
 		keep = at - at/16 // rising keys leave nearly full leaves
 	}
-	if n.moveTo(right, keep); at < keep {
+	n.moveTo(right, keep)
+	if at < keep {
 		n.insert(at, key, value)
 	} else {
 		right.insert(at-keep, key, value)

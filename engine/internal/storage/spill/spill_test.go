@@ -81,7 +81,8 @@ func TestTreeMatchesASortedSlice(t *testing.T) {
 			if below := tr.Count(key(0), key(n)); below != i {
 				t.Fatalf("%d pages: %d keys are below %d, want %d", pages, below, n, i)
 			}
-			if model = slices.Delete(model, i, next); grow {
+			model = slices.Delete(model, i, next)
+			if grow {
 				model, values[n] = slices.Insert(model, i, n), step
 				tr.Put(key(n), wideValue{19: step})
 			} else if step%2 == 0 {
@@ -90,7 +91,8 @@ func TestTreeMatchesASortedSlice(t *testing.T) {
 			} else if v, ok := tr.Delete(key(n)); ok != present || ok && v[19] != values[n] {
 				t.Fatalf("%d pages: deleting key %d gave %v, %t", pages, n, v, ok)
 			}
-			if top = max(top, tr.t.top); step%1000 == 0 {
+			top = max(top, tr.t.top)
+			if step%1000 == 0 {
 				tr.Scan(key(n), func(k wideKey, v wideValue) bool { at(i)(k, v, true); i++; return true })
 				at(i)(wideKey{}, wideValue{}, false)
 			}
@@ -128,7 +130,8 @@ func TestFileGoesWhenTheRestFitsInMemory(t *testing.T) {
 	if _, file := p.Usage(); file != 0 {
 		t.Errorf("the file has %d bytes", file)
 	}
-	if fill(p, 50_000); count(small) != 1000 {
+	fill(p, 50_000)
+	if count(small) != 1000 {
 		t.Error("keys are lost")
 	}
 }
@@ -173,7 +176,8 @@ func TestFilter(t *testing.T) {
 			hits[i/keys]++
 		}
 	}
-	if f.Clear(); hits[0] != keys || hits[1] > keys/300 || p.pages != 0 {
+	f.Clear()
+	if hits[0] != keys || hits[1] > keys/300 || p.pages != 0 {
 		t.Errorf("%d true and %d false positives; %d pages are left", hits[0], hits[1], p.pages)
 	}
 }

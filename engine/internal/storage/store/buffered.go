@@ -67,7 +67,8 @@ func (r *sequentialReader) ReadAt(p []byte, offset int64) (int, error) {
 		n, _ := r.File.ReadAt(r.buffer[:tableBufferBytes], offset) // an error within p recurs below
 		r.ahead = r.buffer[:n]
 	}
-	if r.next = offset + int64(len(p)); len(p) > len(r.ahead) {
+	r.next = offset + int64(len(p))
+	if len(p) > len(r.ahead) {
 		r.ahead = nil
 		return r.File.ReadAt(p, offset)
 	}

@@ -107,7 +107,8 @@ func (d directory) Sync() error {
 		return nil
 	}
 	err = fmt.Errorf("engine: syncing the directory %s: %w", d.name, err)
-	if d.fs.st.Fail(err); marked {
+	d.fs.st.Fail(err)
+	if marked {
 		d.fs.st.exit(err)
 	}
 	return err

@@ -16,7 +16,8 @@ func (st *Store) Get(key []byte, use func(row []byte) error) (found bool, err er
 	if errors.Is(err, pebble.ErrNotFound) {
 		return false, nil
 	}
-	if st.CheckRead(err); err == nil {
+	st.CheckRead(err)
+	if err == nil {
 		defer func() { _ = closer.Close() }() // Close only releases the row
 		err = use(row)
 	}
@@ -147,7 +148,8 @@ type RowReader struct {
 // ReadRow returns a reader of a row's fields. If the row has another version, all fields are zero and Err says so.
 func ReadRow(kind byte, row []byte) RowReader {
 	r := RowReader{Reader: proto.NewReader(row), kind: kind}
-	if r.version = r.Byte(); r.version != RowVersion {
+	r.version = r.Byte()
+	if r.version != RowVersion {
 		r.Fail()
 	}
 	return r

@@ -17,7 +17,8 @@ func (st *Store) Windows(bytes int) ([]Window, error) {
 	for _, kind := range []byte{RowTopic, RowGroup, RowConsumer, RowMarks, RowChange} {
 		size := 0
 		err := st.ScanRange(st.Key(kind), st.KeyEnd(kind), func(key, row []byte) error {
-			if size += len(row) + loadedRowBytes; size > bytes {
+			size += len(row) + loadedRowBytes
+			if size > bytes {
 				topic, _ := KeyPart(key, 0)
 				cuts, size = append(cuts, topic), 0
 			}

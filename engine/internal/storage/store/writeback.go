@@ -45,7 +45,8 @@ func (f *writebackFile) SyncTo(length int64) (full bool, err error) {
 	if f.fs.flushes.Load() && length-f.flushed < flushedWritebackBytes {
 		return false, nil
 	}
-	if full, err = f.File.SyncTo(length); full {
+	full, err = f.File.SyncTo(length)
+	if full {
 		f.flushed = length
 		f.fs.flushes.Store(true)
 	}

@@ -76,12 +76,14 @@ func (q *Request) Inspect() error {
 	case proto.CmdPublish, proto.CmdStreamAdd:
 		q.Messages = info.Messages
 	case proto.CmdStreamReadGroup, proto.CmdStreamAutoClaim:
-		if q.Receive = proto.ParkProbe(q.Bytes); q.Receive != nil {
+		q.Receive = proto.ParkProbe(q.Bytes)
+		if q.Receive != nil {
 			q.Groups = q.Receive.Refs()
 			q.BatchSize = info.Max
 		}
 	case proto.CmdBlockingCall:
-		if q.PopKeys = proto.PopKeys(q.Bytes); q.PopKeys == nil || len(q.Bytes) > PopBytesMax {
+		q.PopKeys = proto.PopKeys(q.Bytes)
+		if q.PopKeys == nil || len(q.Bytes) > PopBytesMax {
 			return codec.ErrMalformed
 		}
 	case proto.CmdReceive:

@@ -47,7 +47,8 @@ const (
 func (l *Liveness) contactLocked(node proto.NodeID) *contact {
 	c := l.nodes[node]
 	if c == nil {
-		if c = new(contact); l.nodes == nil {
+		c = new(contact)
+		if l.nodes == nil {
 			l.nodes = map[proto.NodeID]*contact{}
 		}
 		l.nodes[node] = c

@@ -22,7 +22,8 @@ func manualPings(t *testing.T, changed func()) (_ *Liveness, end func(error)) {
 	}
 	return l, func(err error) {
 		t.Helper()
-		if result = err; len(pings) != 1 {
+		result = err
+		if len(pings) != 1 {
 			t.Fatalf("%d pings are in flight", len(pings))
 		}
 		pings[0]()

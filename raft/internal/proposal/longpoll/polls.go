@@ -458,7 +458,8 @@ func (l *Polls) TakeReady(eng Engine, now proto.Stamp, woken []*command.Op) ([]*
 		}
 		if empty {
 			l.mu.Lock()
-			if w.seen = (time.Time{}); len(w.ops) > 0 && w.due == 0 {
+			w.seen = (time.Time{})
+			if len(w.ops) > 0 && w.due == 0 {
 				l.staleLocked(w)
 			}
 			l.mu.Unlock()

@@ -124,7 +124,8 @@ func (p *Pops) removeLocked(o *command.Op) {
 	for _, key := range o.PopKeys {
 		queue := p.queues[key]
 		i := slices.Index(queue.ops, o)
-		if queue.ops = slices.Delete(queue.ops, i, i+1); len(queue.ops) == 0 {
+		queue.ops = slices.Delete(queue.ops, i, i+1)
+		if len(queue.ops) == 0 {
 			delete(p.queues, key)
 		} else if o.Wait.Position == command.InEntry {
 			p.readyLocked(queue)
@@ -229,7 +230,8 @@ func (p *Pops) Take(woken []*command.Op) ([]*command.Op, error) {
 	p.ready, p.arrived, p.overdue = nil, nil, nil
 	p.pending.Store(0)
 	for _, queue := range ready {
-		if queue.ready = false; len(queue.ops) == 0 {
+		queue.ready = false
+		if len(queue.ops) == 0 {
 			continue
 		}
 		n, err := p.lengthUnlocking(queue.key)

@@ -70,7 +70,8 @@ func TestProposedPopIsNotOvertaken(t *testing.T) {
 		f.Remove(o)
 	}
 	f.nextEntry(late)
-	if f.Remove(late); f.size.Load() != 0 || len(f.queues) != 0 {
+	f.Remove(late)
+	if f.size.Load() != 0 || len(f.queues) != 0 {
 		t.Errorf("%d pops and %d lines are left", f.size.Load(), len(f.queues))
 	}
 }
@@ -92,7 +93,8 @@ func TestPopTimesOutOnlyOnEmptyKeys(t *testing.T) {
 	}
 	f.set("k", 0)
 	f.Remove(b)
-	if f.nextEntry(); !slices.Equal(f.ended, []*command.Op{c}) {
+	f.nextEntry()
+	if !slices.Equal(f.ended, []*command.Op{c}) {
 		t.Errorf("timed out: %p", f.ended)
 	}
 }

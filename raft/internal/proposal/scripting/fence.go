@@ -76,7 +76,8 @@ func NewFence(mu *sync.Mutex, queue Queue) *Fence {
 // command of its session.
 func (f *Fence) Hold(o *command.Op) bool {
 	if !f.up && f.released > 0 {
-		if f.released--; f.released == 0 {
+		f.released--
+		if f.released == 0 {
 			syncutil.Signal(f.progress) // no entry follows if they are all held again
 		}
 	}
@@ -238,7 +239,8 @@ func (f *Fence) Lower() { f.ProposeEffects(nil, 0, false) }
 // they follow those writes.
 func (f *Fence) ProposeEffects(effects []*command.Op, epoch uint64, keepFence bool) {
 	f.mu.Lock()
-	if f.up = f.up && keepFence; !f.up && len(f.halted) == 0 {
+	f.up = f.up && keepFence
+	if !f.up && len(f.halted) == 0 {
 		if len(f.held) > 0 {
 			f.released = len(f.held)
 			f.queue.Requeue(f.held)

@@ -287,7 +287,8 @@ func (c *scriptCall) end(out command.Outcome) {
 // conflict counts one conflict of the script with a concurrent write, and reports whether the script may be run again. Otherwise it is
 // rejected.
 func (c *scriptCall) conflict() bool {
-	if c.conflicts++; c.conflicts == 1 {
+	c.conflicts++
+	if c.conflicts == 1 {
 		c.since = time.Now()
 	}
 	if c.conflicts <= conflictsMin || time.Since(c.since) <= conflictsMax {

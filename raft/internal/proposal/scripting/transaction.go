@@ -198,7 +198,8 @@ func (t *transaction) commit() error {
 	pause.Point("script: commit")
 	fence := t.s.env.Fence
 	if t.Large() {
-		if t.keepFence = true; !fence.Raise(t.stop, t.Streams()) {
+		t.keepFence = true
+		if !fence.Raise(t.stop, t.Streams()) {
 			return errNotLeading
 		}
 		if err := t.Stage(t.proposeOwn); err != nil {
@@ -233,7 +234,8 @@ func (t *transaction) commit() error {
 		}
 		// The commit failed because a command that was not held back, such as a publish that creates a topic, was applied after the
 		// transaction was validated. Hold back every command and try again.
-		if fence.holdAll(true); !fence.Raise(t.stop, t.Streams()) {
+		fence.holdAll(true)
+		if !fence.Raise(t.stop, t.Streams()) {
 			return errNotLeading
 		}
 	}

@@ -144,7 +144,8 @@ func (c *Control) advancePastSeals(ctx context.Context, cell route.Cell) error {
 	freed := v.Freed
 	for _, d := range documents {
 		s := seal.DecodeRecord(d.Value)
-		if seals[d.Key] = s; s.Free() || v.Routes[d.Key] == nil {
+		seals[d.Key] = s
+		if s.Free() || v.Routes[d.Key] == nil {
 			freed.Cover(s.Number, s.Epoch)
 		}
 	}
@@ -185,7 +186,8 @@ func (c *Control) reattachRoot(ctx context.Context, request joinRequest) (*netwo
 	var former []string
 	statuses, _ := network.Each(v.Cells[1:], func(m *network.Member) ([]*network.Status, error) { return c.net.Probe(ctx, m), nil })
 	for _, s := range slices.Concat(statuses...) {
-		if former = append(former, s.Caller...); v.Is(network.Detached) && len(s.Caller) > 0 && slices.Contains(s.Reaches, s.Caller[0]) {
+		former = append(former, s.Caller...)
+		if v.Is(network.Detached) && len(s.Caller) > 0 && slices.Contains(s.Reaches, s.Caller[0]) {
 			return nil, errStillRunning(route.Root)
 		}
 		if err := checkLevel(request.Level, network.Installation{MinLevel: s.MinLevel}); err != nil {

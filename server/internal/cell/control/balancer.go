@@ -53,7 +53,8 @@ func (c *Control) pressures(ctx context.Context, connected bool) map[route.Cell]
 	var nodes []*network.Status
 	for _, cell := range c.up(v.IDs(wire.CellActive, wire.CellDraining)) {
 		own := c.net.AllStatuses(ctx, cell)
-		if nodes = append(nodes, own...); v.Member(cell).State == wire.CellActive {
+		nodes = append(nodes, own...)
+		if v.Member(cell).State == wire.CellActive {
 			load, b := Load(own), v.Balancer
 			all[cell] = pressure{load.CPU / b.CPU, load.LogBytesPerSecond / b.LogBytesPerSecond, load.Disk / b.Disk}
 		}
@@ -112,7 +113,8 @@ func (b *balancer) pass(ctx context.Context, v *network.View) error {
 		case since.IsZero():
 			b.busySince[cell] = time.Now()
 		case time.Since(since) >= window:
-			if b.busySince[cell] = time.Now(); b.relieve(ctx, cell, all, window) {
+			b.busySince[cell] = time.Now()
+			if b.relieve(ctx, cell, all, window) {
 				clear(b.busySince)
 				return nil
 			}
@@ -147,7 +149,8 @@ func (b *balancer) relieve(ctx context.Context, cell route.Cell, all map[route.C
 	}
 	left := 1.0
 	for _, t := range topics {
-		if room = byLoad(all, pressure.hasRoom); ctx.Err() != nil || len(room) == 0 || p.disk < 1 && left*p.work() < roomBelow {
+		room = byLoad(all, pressure.hasRoom)
+		if ctx.Err() != nil || len(room) == 0 || p.disk < 1 && left*p.work() < roomBelow {
 			break
 		}
 		reason := fmt.Sprintf("%s, and the topic was %.0f%% of its traffic", cause, 100*t.Share)
@@ -261,7 +264,8 @@ func (c *Control) serveActivity(ctx context.Context, byBytes bool) ([]activity, 
 				n *= float64(a.Topics[0].Bytes) / float64(max(a.Topics[0].Published, 1))
 			}
 		}
-		if total += n; n > 0 && route.ValidTopic(t.Name) {
+		total += n
+		if n > 0 && route.ValidTopic(t.Name) {
 			topics = append(topics, activity{t.Name, n})
 		}
 	}

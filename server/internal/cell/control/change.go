@@ -151,7 +151,8 @@ func (e *edit) check(to route.Placement) (s survey, err error) {
 		return s, err
 	}
 	for _, state := range states {
-		if s.coalesces = s.coalesces || state.Coalesces; state.Streamed {
+		s.coalesces = s.coalesces || state.Coalesces
+		if state.Streamed {
 			return s, errStreamed()
 		}
 	}

@@ -134,10 +134,12 @@ func (e *edit) configure(request context.Context, command proto.Command, implici
 		return out, e.unfence(err)
 	}
 	e.Desired.Mode = seal.Serving
-	if e.Desired.Apply(e.Version+1, command, ends); !e.Desired.Exists() && !e.Pinned {
+	e.Desired.Apply(e.Version+1, command, ends)
+	if !e.Desired.Exists() && !e.Pinned {
 		e.Release()
 	}
-	if created = e.addGroups(created, ends); isGroup && before.Group(set.Group) == nil {
+	created = e.addGroups(created, ends)
+	if isGroup && before.Group(set.Group) == nil {
 		created = append(created, set)
 	}
 	owed := created
@@ -166,7 +168,8 @@ func (e *edit) configure(request context.Context, command proto.Command, implici
 		})
 		return out, nil
 	}
-	if out.Pending = e.pendingOf(holders); e.recordMissed(owed, out.Pending) {
+	out.Pending = e.pendingOf(holders)
+	if e.recordMissed(owed, out.Pending) {
 		if err := e.save(); err != nil {
 			return out, errs.New(errs.OutcomeUnknown, "the group was created, but not every cell has it yet").With(err)
 		}
@@ -254,7 +257,8 @@ func (e *edit) discover(command proto.Command) (exists bool, silent []route.Cell
 	case *proto.GroupDelete:
 		q.Group = c.Group
 	default:
-		if q.Kind = proto.QueryTopic; e.Desired.Exists() {
+		q.Kind = proto.QueryTopic
+		if e.Desired.Exists() {
 			return false, nil
 		}
 	}

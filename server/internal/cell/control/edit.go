@@ -103,7 +103,8 @@ func (e *edit) save() error {
 			e.Desired = released(e.Topic, s).Desired
 		}
 	}
-	if e.Version++; e.Desired.Active() {
+	e.Version++
+	if e.Desired.Active() {
 		e.Desired.SetHolders(e.Version, e.Holders())
 		e.Desired.Checksum = e.Desired.Sum()
 	}

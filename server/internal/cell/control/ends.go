@@ -54,7 +54,8 @@ func (c *Control) updateEnds(ctx context.Context, topic string, cells []route.Ce
 		for _, t := range answers[i].Topics {
 			at = position{t.Last, t.Next, t.First + t.Dead}
 		}
-		if out[cell] = at.Last; cell != route.Root && at.Next > 0 {
+		out[cell] = at.Last
+		if cell != route.Root && at.Next > 0 {
 			now[m.ClusterID] = at
 		}
 	}

@@ -215,11 +215,13 @@ func register(ctx context.Context, identity *link.Identity, t token, request joi
 	var last error
 	for _, address := range t.Peers {
 		client, err := identity.Dial(ctx, address, link.Key(t.Key))
-		if last = err; err != nil {
+		last = err
+		if err != nil {
 			continue
 		}
 		cells, err := askJoin.AskAt(ctx, client, request)
-		if client.Close(); err == nil || errs.CodeOf(err) == errs.Precondition {
+		client.Close()
+		if err == nil || errs.CodeOf(err) == errs.Precondition {
 			return cells, err
 		}
 		last = err
@@ -246,7 +248,8 @@ func (c *Control) enter(ctx context.Context, identity *link.Identity, cells []pr
 			return err
 		})
 	}
-	if steps = append(steps, c.loadEverywhere); own.Fresh { // no node takes messages of its own from here on
+	steps = append(steps, c.loadEverywhere)
+	if own.Fresh { // no node takes messages of its own from here on
 		steps = append(steps, c.checkEmpty)
 	}
 	copyOf := func(table string) func(context.Context) error {
@@ -279,7 +282,8 @@ func (c *Control) repeatStep(ctx context.Context, step func(context.Context) err
 		if code := errs.CodeOf(err); err == nil || code == errs.Precondition || code == errs.Draining {
 			return err
 		}
-		if c.log.Info("cannot finish joining yet", "error", err); !syncutil.Sleep(ctx, tickEvery) {
+		c.log.Info("cannot finish joining yet", "error", err)
+		if !syncutil.Sleep(ctx, tickEvery) {
 			return err
 		}
 	}
@@ -296,7 +300,8 @@ func (c *Control) checkEmpty(ctx context.Context) error {
 	schedule, err := c.scheduled(ctx, "")
 	subscriptions, readErr := c.net.Read(ctx, c.net.View().Self, push.Table, "")
 	var what string
-	if outboxes -= len(topics); len(topics) > 0 {
+	outboxes -= len(topics)
+	if len(topics) > 0 {
 		what = "topics"
 	} else if c.node.Keyspace().Keys > outboxes {
 		what = "Valkey keys"

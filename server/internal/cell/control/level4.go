@@ -41,7 +41,8 @@ func (level4) addHolders(e *edit, s survey, added []route.Cell) error {
 
 func (level4) forgetHolders(e *edit, lost []route.Cell) {
 	left := route.Without(e.Holders(), lost...)
-	if e.Forget(lost); len(left) == 0 {
+	e.Forget(lost)
+	if len(left) == 0 {
 		e.loseSettings()
 	}
 }

@@ -88,7 +88,8 @@ func (c *Control) askManage(ctx context.Context, request manageRequest) (errs.Co
 		}
 	}
 	// This node may reach a holder that the root's did not, and will read the result there.
-	if c.net.Learn(r.Route); len(response.Pending) > 0 && c.net.View().Self != route.Root {
+	c.net.Learn(r.Route)
+	if len(response.Pending) > 0 && c.net.View().Self != route.Root {
 		ctx, cancel := context.WithTimeout(ctx, copyTimeout)
 		defer cancel()
 		response.Pending, _ = c.offer(ctx, r.Route, response.Pending)
@@ -114,7 +115,8 @@ func (c *Control) serveManage(ctx context.Context, request manageRequest) (out m
 		}
 		return nil
 	})
-	if out.Route = c.net.View().Route(request.Topic).Since(request.Known); out.mayDrop && !syncutil.Sleep(ctx, dropLease) {
+	out.Route = c.net.View().Route(request.Topic).Since(request.Known)
+	if out.mayDrop && !syncutil.Sleep(ctx, dropLease) {
 		err = errs.Of(errs.OutcomeUnknown).With(ctx.Err())
 	}
 	return out, err
@@ -137,7 +139,8 @@ func (e *edit) manageTopic(request context.Context, q manageRequest) (out manage
 	}
 	if !e.Managed {
 		reply, err := e.c.net.ProposeBy(e.ctx, e.Clone(), route.Root, raft.Proposal{Command: q.Command})
-		if out.Code = reply.Code; reply.Code == errs.Moved {
+		out.Code = reply.Code
+		if reply.Code == errs.Moved {
 			err = errOvertaken
 		}
 		return out, err

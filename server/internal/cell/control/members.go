@@ -72,7 +72,8 @@ func (c *Control) SetDraining(ctx context.Context, cell route.Cell, draining boo
 		case cell == route.Root && draining:
 			return refuse("move its topics one by one", "the first cell holds the configuration and every new topic, and cannot be drained")
 		}
-		if m.State = wire.CellActive; draining {
+		m.State = wire.CellActive
+		if draining {
 			m.State = wire.CellDraining
 		}
 		return nil

@@ -153,7 +153,8 @@ func (c *Control) store(ctx context.Context, table string, own, root []proto.Sto
 	}
 	for _, d := range root {
 		old, exists := left[d.Key]
-		if delete(left, d.Key); !exists || !bytes.Equal(old.Value, d.Value) {
+		delete(left, d.Key)
+		if !exists || !bytes.Equal(old.Value, d.Value) {
 			write(proto.Document{Table: table, Key: d.Key, Value: d.Value, IfRevision: old.Revision, IfAbsent: !exists})
 		}
 	}

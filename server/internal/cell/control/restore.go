@@ -192,7 +192,8 @@ func mergeDocument[T any](ctx context.Context, c *Control, d proto.StoredDocumen
 		return err
 	}
 	merged := own
-	if merge(&merged, other); !reflect.DeepEqual(merged, own) {
+	merge(&merged, other)
+	if !reflect.DeepEqual(merged, own) {
 		_, err = c.net.Put(ctx, network.CellsTable, d.Key, merged, revision)
 	}
 	return err

@@ -118,7 +118,8 @@ func (t *Topic) setGroup(version uint64, c *proto.GroupSet, ends Positions) errs
 		g.Sought = version
 	}
 	if c.Seek || !existed {
-		if g.Start, g.After = c.Start, nil; c.Start.Kind == proto.StartEnd {
+		g.Start, g.After = c.Start, nil
+		if c.Start.Kind == proto.StartEnd {
 			g.Start, g.After = proto.Start{}, ends
 		}
 	}

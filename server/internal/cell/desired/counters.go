@@ -22,7 +22,8 @@ const sharesMax, groupSharesMax = 64, 2 * limits.GroupsPerTopicMax
 // Retire keeps the counters of a cell that leaves the route, as the share with that ID.
 func (t *Topic) Retire(version, id uint64, topic *proto.TopicInfo, groups []proto.GroupInfo) {
 	t.Import(version, topic.Settings, groups)
-	if t.Published, t.Bytes = t.Published+topic.Published, t.Bytes+topic.Bytes; topic.Published > 0 {
+	t.Published, t.Bytes = t.Published+topic.Published, t.Bytes+topic.Bytes
+	if topic.Published > 0 {
 		t.Shares = append(t.Shares[max(len(t.Shares)+1-sharesMax, 0):], Share{id, topic.Published, topic.Bytes})
 	}
 	for i := range groups {

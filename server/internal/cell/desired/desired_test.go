@@ -107,7 +107,8 @@ func TestChangedGroupsRebuildTheState(t *testing.T) {
 	for range 2000 {
 		state = state.Clone()
 		state.Apply(state.Version+1, randomCommand(rng, "t"), desired.Positions{1: {Ms: state.Version}})
-		if state.Checksum = state.Sum(); rng.IntN(3) > 0 {
+		state.Checksum = state.Sum()
+		if rng.IntN(3) > 0 {
 			continue
 		}
 		raw, _ := json.Marshal(state.Since(known.Version))
@@ -122,7 +123,8 @@ func TestChangedGroupsRebuildTheState(t *testing.T) {
 			if table[string(w.Name)] == string(w.Value) {
 				t.Fatalf("version %d writes the unchanged group %s", state.Version, w.Name)
 			}
-			if table[string(w.Name)] = string(w.Value); w.Value == nil {
+			table[string(w.Name)] = string(w.Value)
+			if w.Value == nil {
 				delete(table, string(w.Name))
 			}
 		}
@@ -131,7 +133,8 @@ func TestChangedGroupsRebuildTheState(t *testing.T) {
 			raw, _ := json.Marshal(g)
 			want[string(g.Name)] = string(raw)
 		}
-		if known = got; !maps.Equal(table, want) {
+		known = got
+		if !maps.Equal(table, want) {
 			t.Fatalf("version %d:\n got %v\nwant %v", state.Version, table, want)
 		}
 	}

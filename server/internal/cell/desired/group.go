@@ -146,7 +146,8 @@ func (t *Topic) Writes(old *Topic) (writes []seal.GroupWrite) {
 		}
 	}
 	for _, g := range t.Groups {
-		if deleteWhile(func() bool { return bytes.Compare(have[0].Name, g.Name) < 0 }); len(have) == 0 || have[0].hash != g.hash {
+		deleteWhile(func() bool { return bytes.Compare(have[0].Name, g.Name) < 0 })
+		if len(have) == 0 || have[0].hash != g.hash {
 			writes = append(writes, seal.GroupWrite{Name: g.Name, Value: g.document})
 		}
 		if len(have) > 0 && bytes.Equal(have[0].Name, g.Name) {

@@ -85,7 +85,8 @@ func (t *Topic) TopicSettings() proto.TopicSettings {
 func (t *Topic) SetHolders(version uint64, holders []uint16) {
 	joined := map[uint16]uint64{}
 	for _, cell := range holders {
-		if joined[cell] = t.Joined[cell]; joined[cell] == 0 {
+		joined[cell] = t.Joined[cell]
+		if joined[cell] == 0 {
 			joined[cell] = version
 		}
 	}

@@ -116,7 +116,8 @@ func (g Group) markAt(ctx context.Context, witness, cell route.Cell) error {
 		mark.IfRevision = marks[0].Revision
 	default:
 		reply, err := g.write(ctx, witness, proto.Document{Key: mark.Key, IfAbsent: true})
-		if mark.IfRevision = reply.Revision; err != nil || reply.Code != errs.OK {
+		mark.IfRevision = reply.Revision
+		if err != nil || reply.Code != errs.OK {
 			return err
 		}
 	}

@@ -130,7 +130,8 @@ func FuzzReadFrame(f *testing.F) {
 			return
 		}
 		w := newWire(nil, 0)
-		if w.send(kind, number, body); !bytes.HasPrefix(in, w.out) {
+		w.send(kind, number, body)
+		if !bytes.HasPrefix(in, w.out) {
 			t.Errorf("read %x from %x", w.out, in)
 		}
 	})

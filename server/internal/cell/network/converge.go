@@ -73,7 +73,8 @@ func (n *Network) ApplyRoute(ctx context.Context, r *route.Route) error {
 	}
 	plan := seal.Plan{Mode: want.Mode, Deleted: want.Released}
 	if self := v.Member(v.Self); self != nil && v.clusterID != "" {
-		if plan.Restored = v.Is(Detached) || self.State == wire.CellJoining; self.Returned {
+		plan.Restored = v.Is(Detached) || self.State == wire.CellJoining
+		if self.Returned {
 			want = want.Clone()
 			want.Released = 0 // the root cannot have released the route of a cell that it did not know
 		}

@@ -60,20 +60,23 @@ func (c *copies) each(visit func(name string, t *copiedTable)) {
 	restamped, differs := Signalled(c.stampsChanged), false
 	for name, t := range c.tables {
 		t.dirty = t.dirty || restamped
-		if c.refresh(name, t); visit != nil {
+		c.refresh(name, t)
+		if visit != nil {
 			visit(name, t)
 		}
 		differs = differs || t.shared && t.later != nil && t.laterDigest != t.digest
 	}
 	stale := c.reloaded.Load() < c.changes.Load()
-	if c.behind.Store(differs || stale); stale {
+	c.behind.Store(differs || stale)
+	if stale {
 		syncutil.Signal(c.wake)
 	}
 }
 
 func (c *copies) refresh(name string, t *copiedTable) {
 	changed := Signalled(t.changed)
-	if t.dirty = t.dirty || changed; t.dirty {
+	t.dirty = t.dirty || changed
+	if t.dirty {
 		if own, err := c.read(name); err == nil {
 			hash := digest(own.Documents)
 			changed = changed || t.digest != 0 && t.digest != hash // the read may be ahead of the signal

@@ -45,7 +45,8 @@ func TestNodeIsBehindUntilItHasReloadedALaterCopy(t *testing.T) {
 		go n.enforce(t.Context(), func(context.Context) error { return <-reloads })
 		expect := func(when string, behind bool) {
 			t.Helper()
-			if time.Sleep(time.Hour); n.behind.Load() != behind || n.current() == behind {
+			time.Sleep(time.Hour)
+			if n.behind.Load() != behind || n.current() == behind {
 				t.Fatalf("%s: behind is %t", when, !behind)
 			}
 		}

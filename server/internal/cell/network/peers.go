@@ -182,7 +182,8 @@ func (n *Network) connect(ctx context.Context) {
 
 // noteTried records that an attempt to reach a node, which began at that uptime, has had its result.
 func (n *Network) noteTried(p *peer, began time.Duration) {
-	if p.tried.Store(max(p.tried.Load(), int64(began))); int64(n.uptime()) > n.informedUntil.Load() {
+	p.tried.Store(max(p.tried.Load(), int64(began)))
+	if int64(n.uptime()) > n.informedUntil.Load() {
 		syncutil.Signal(n.peers.tried)
 	}
 }
@@ -209,7 +210,8 @@ func (n *Network) keep(ctx context.Context, identity *link.Identity, m *Member, 
 		if failing || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, syscall.ECONNREFUSED) {
 			n.noteTried(p, dialled)
 		}
-		if p.live.Store(nil); client != nil {
+		p.live.Store(nil)
+		if client != nil {
 			client.Close()
 		}
 		if !failing && ctx.Err() == nil {
@@ -280,7 +282,8 @@ func (n *Network) catchUp(ctx context.Context, m *Member, s *Status, client *lin
 
 // hear records the status of a cell's leader.
 func (n *Network) hear(m *Member, s *Status) {
-	if s.at = time.Now(); s.Leader && !s.Detached && !m.Replaced(s.ClusterID) {
+	s.at = time.Now()
+	if s.Leader && !s.Detached && !m.Replaced(s.ClusterID) {
 		n.peers.mu.Lock()
 		defer n.peers.mu.Unlock()
 		n.peers.heard[m.ID] = s
@@ -329,7 +332,8 @@ func (n *Network) pick(cell route.Cell) (best *livePeer) {
 		}
 		rank := 1
 		if l.status.Ready {
-			if rank = 2; l.status.Leader {
+			rank = 2
+			if l.status.Leader {
 				rank = 3
 			}
 		}

@@ -30,10 +30,12 @@ func (n *Network) loadRoutes(query reader) error {
 		stored := make(map[string]Stored, len(routes))
 		v.Routes = maps.Clone(v.Routes)
 		for _, r := range routes {
-			if stored[r.Topic] = v.stored[r.Topic]; stored[r.Topic].Revision >= r.Revision {
+			stored[r.Topic] = v.stored[r.Topic]
+			if stored[r.Topic].Revision >= r.Revision {
 				continue
 			}
-			if stored[r.Topic] = r; r.Version >= v.Route(r.Topic).Version {
+			stored[r.Topic] = r
+			if r.Version >= v.Route(r.Topic).Version {
 				v.Routes[r.Topic] = r.Route
 			}
 		}

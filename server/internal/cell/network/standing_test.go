@@ -39,7 +39,8 @@ func TestStandingsAndNeeds(t *testing.T) {
 		{"-  -  +  -  -  +  r  q", Retired, View{Self: 1, record: in(Removed), clusterID: "own"}},
 	} {
 		v := &row.view
-		if v.Standing = v.standing(); v.Standing != row.standing {
+		v.Standing = v.standing()
+		if v.Standing != row.standing {
 			t.Errorf("%+v: want standing %d", v, row.standing)
 		}
 		for i, want := range strings.Fields(row.needs) {

@@ -89,7 +89,8 @@ func (r *Stored) decode(d proto.StoredDocument, groups ...proto.StoredDocument) 
 func (r *Stored) readGroups(query reader, base *route.Route) error {
 	for _, base := range []*route.Route{base, route.Default} {
 		a, err := query(proto.Query{Kind: proto.QueryDocuments, Table: seal.GroupsTable, Key: r.Topic, From: base.Version})
-		if r.Revision = 0; len(a.Documents) == 0 {
+		r.Revision = 0
+		if len(a.Documents) == 0 {
 			return err
 		}
 		if err := r.decode(a.Documents[0], a.Documents[1:]...); err != nil || r.Desired.Complete(base.Desired) {

@@ -185,7 +185,8 @@ func (n *Network) update(change func(*View) bool) {
 	old := n.View()
 	v := *old
 	if change(&v) {
-		if v.Standing = v.standing(); v.Is(Retired) {
+		v.Standing = v.standing()
+		if v.Is(Retired) {
 			v.retiredID = v.clusterID // whatever later records say
 		}
 		v.Changed = make(chan struct{})
@@ -256,7 +257,8 @@ func (n *Network) setCells(v *View, documents, identity []proto.StoredDocument) 
 		if err := json.Unmarshal(d.Value, m); err != nil || len(m.Key) != len(link.Key{}) {
 			return fmt.Errorf("the record of cell %s cannot be parsed", d.Key)
 		}
-		if byKey[link.Key(m.Key)] = m; m.State != Removed {
+		byKey[link.Key(m.Key)] = m
+		if m.State != Removed {
 			cells = append(cells, m)
 		} else {
 			removed = append(removed, m.ID)
@@ -268,7 +270,8 @@ func (n *Network) setCells(v *View, documents, identity []proto.StoredDocument) 
 	}
 	self := byKey[v.identity.Key]
 	v.record, v.Self, v.Cells, v.Removed, v.byKey = self, self.ID, cells, removed, byKey
-	if v.clusterID = n.node.Status().ClusterID; v.clusterID == retired {
+	v.clusterID = n.node.Status().ClusterID
+	if v.clusterID == retired {
 		v.retiredID = retired
 	}
 	return nil

@@ -26,7 +26,8 @@ func TestAddingACellMovesOnlyItsKeys(t *testing.T) {
 	for i := range keys {
 		key := fmt.Sprint(i)
 		before, after := hashed(0, 1, 2).Owner("", key), hashed(0, 1, 2, 3).Owner("", key)
-		if counts[after]++; after != before && after != 3 {
+		counts[after]++
+		if after != before && after != 3 {
 			t.Fatalf("key %s moved from %d to %d", key, before, after)
 		}
 	}
@@ -62,7 +63,8 @@ func TestForget(t *testing.T) {
 		{Route{Placement: In(2)}, "[0] []"},
 		{Route{Placement: In(1), Draining: []Cell{2}}, "[1] []"},
 	} {
-		if c.route.Forget([]Cell{2}); fmt.Sprint(c.route.Open, c.route.Draining) != c.want {
+		c.route.Forget([]Cell{2})
+		if fmt.Sprint(c.route.Open, c.route.Draining) != c.want {
 			t.Errorf("got %v %v, want %s", c.route.Open, c.route.Draining, c.want)
 		}
 	}

@@ -39,7 +39,8 @@ func TestReportShowsLossesAndCaveats(t *testing.T) {
 		"silent 100 – – – no result", "alone 300 ±33%",
 	} {
 		var found bool
-		if _, text, found = strings.Cut(text, want); !found {
+		_, text, found = strings.Cut(text, want)
+		if !found {
 			t.Fatalf("no %q in its place in:\n%s", want, &out)
 		}
 	}

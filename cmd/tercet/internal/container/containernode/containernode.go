@@ -177,7 +177,8 @@ func Await(others []string) Node {
 	for began := time.Now(); ; time.Sleep(50 * time.Millisecond) {
 		n, running := find()
 		if !running && slices.ContainsFunc(others, accepts) {
-			if n, running = find(); !running { // a node locks its file before it listens
+			n, running = find()
+			if !running { // a node locks its file before it listens
 				return n
 			}
 		}
@@ -196,7 +197,8 @@ func accepts(server string) bool {
 }
 
 func find() (n Node, running bool) {
-	if n, running = read(defaultFile); running {
+	n, running = read(defaultFile)
+	if running {
 		return n, true
 	}
 	if target, err := os.Readlink(link()); err == nil {

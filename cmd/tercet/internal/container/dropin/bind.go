@@ -27,7 +27,8 @@ func (p *parser) bind(d directive) error {
 	malformed := errors.New("want IP addresses or host names of this container, or 0.0.0.0 for all")
 	switch {
 	case all4: // Go then listens on IPv6 too
-		if p.Bind = []string{"0.0.0.0"}; named {
+		p.Bind = []string{"0.0.0.0"}
+		if named {
 			return p.tolerate(d, malformed)
 		}
 	case all6 && len(hosts) == 1:

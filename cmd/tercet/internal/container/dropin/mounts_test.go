@@ -48,7 +48,8 @@ func TestChoiceOfTheVolume(t *testing.T) {
 		if err == nil {
 			got = v.Data
 		}
-		if got = strings.NewReplacer(usual, "USUAL", other, "OTHER").Replace(got); !strings.HasPrefix(got, c.want) {
+		got = strings.NewReplacer(usual, "USUAL", other, "OTHER").Replace(got)
+		if !strings.HasPrefix(got, c.want) {
 			t.Errorf("%s: %s, want %s", name, got, c.want)
 		}
 	}
@@ -82,7 +83,8 @@ func TestWarningOfLoss(t *testing.T) {
 		{point: "empty", source: anonymous}: none,
 	} {
 		v := &Volume{Data: dataIn("/dir"), mounts: Mounts{{point: "/"}, m}}
-		if v.WarnOfLoss(); !strings.Contains(fmt.Sprint(v.Warnings), want) {
+		v.WarnOfLoss()
+		if !strings.Contains(fmt.Sprint(v.Warnings), want) {
 			t.Errorf("%+v: %q, want %q", m, v.Warnings, want)
 		}
 		if err := v.Check(); (err != nil) != strings.HasSuffix(want, "is not used") {
@@ -90,7 +92,8 @@ func TestWarningOfLoss(t *testing.T) {
 		}
 	}
 	v := &Volume{Data: dataIn("/dir"), mounts: Mounts{{point: "/dir"}, {point: "empty"}}}
-	if v.WarnOfLoss(); v.Warnings != nil {
+	v.WarnOfLoss()
+	if v.Warnings != nil {
 		t.Errorf("on a named volume: %q", v.Warnings)
 	}
 }

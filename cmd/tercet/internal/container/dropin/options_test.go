@@ -37,7 +37,8 @@ var accepted = map[string]Options{
 func TestParse(t *testing.T) {
 	for line, want := range accepted {
 		got, err := Parse(strings.Split(line, "|"))
-		if got.PasswordAt, got.DirAt, got.ignored = "", "", nil; err != nil || !reflect.DeepEqual(got, want) {
+		got.PasswordAt, got.DirAt, got.ignored = "", "", nil
+		if err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: %+v, %v", line, got, err)
 		}
 	}

@@ -13,7 +13,8 @@ func split(text string) (words []string, _ error) {
 		return nil, errors.New("a NUL byte is not allowed; save the file as UTF-8")
 	}
 	for {
-		if text = strings.TrimLeft(text, " \t\n\v\f\r"); text == "" {
+		text = strings.TrimLeft(text, " \t\n\v\f\r")
+		if text == "" {
 			return words, nil
 		}
 		word, rest, ok := cutWord(text)

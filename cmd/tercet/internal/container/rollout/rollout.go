@@ -26,7 +26,8 @@ func Run(ctx context.Context, api *API, name string, interval time.Duration, rep
 	for {
 		status, err := step(ctx, api, name)
 		_, slow := errors.AsType[readiness.SlowDiskError](err)
-		if slowPolls++; !slow {
+		slowPolls++
+		if !slow {
 			slowPolls = 0
 		}
 		switch {

@@ -66,7 +66,8 @@ func (c *cluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case r.Header.Get("Authorization") != "Bearer secret":
 		w.WriteHeader(http.StatusUnauthorized)
 	case r.URL.Path == "/apis/apps/v1/namespaces/ns/statefulsets/q":
-		if c.steps++; c.steps == 40 {
+		c.steps++
+		if c.steps == 40 {
 			c.stop()
 		}
 		for i, state := range c.pods {

@@ -58,7 +58,8 @@ func TestRestoreHasNewSecretsAndKeepsThemWhenRepeated(t *testing.T) {
 	for _, n := range d.MustBeDown(nodes) {
 		down = append(down, n.Host)
 	}
-	if slices.Sort(down); !slices.Equal(slices.Compact(down), []string{"10.0.0.2", "fd00::3", "q1", "q5", "q7"}) {
+	slices.Sort(down)
+	if !slices.Equal(slices.Compact(down), []string{"10.0.0.2", "fd00::3", "q1", "q5", "q7"}) {
 		t.Errorf("these must be down: %v", down)
 	}
 }
@@ -107,7 +108,8 @@ func TestChangeReachesEveryKindOfBundle(t *testing.T) {
 		second.Changes.Recipient != d.Backup.Recipient || !strings.Contains(second.Changes.Credentials, "new") {
 		t.Errorf("%+v, then %+v", first.Changes, second.Changes)
 	}
-	if d.WriteBundle(d.Nodes[0], ""); d.readBundle(d.Nodes[0]).Format != bundle.Format || !d.readBundle(d.Nodes[0]).Changes.Any() {
+	d.WriteBundle(d.Nodes[0], "")
+	if d.readBundle(d.Nodes[0]).Format != bundle.Format || !d.readBundle(d.Nodes[0]).Changes.Any() {
 		t.Error("a renewal must carry the changes, and still work on an older release")
 	}
 

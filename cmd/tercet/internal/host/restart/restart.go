@@ -115,9 +115,12 @@ func (n *Node) await(ctx context.Context, previous string, wait time.Duration) (
 			state = err.Error()
 			if _, slow := errors.AsType[readiness.SlowDiskError](err); !slow {
 				slowPolls = 0
-			} else if slowPolls++; slowPolls == readiness.SlowPolls || time.Since(progressed) >= wait {
-				return "", cli.WithExit(cli.ExitUnavailable, fmt.Errorf("the node has restarted and runs, but %w\nhint: check the volume "+
-					"of %s. The node returns by itself once that is fast; until then, restart no other", err, n.Data))
+			} else {
+				slowPolls++
+				if slowPolls == readiness.SlowPolls || time.Since(progressed) >= wait {
+					return "", cli.WithExit(cli.ExitUnavailable, fmt.Errorf("the node has restarted and runs, but %w\nhint: check the volume "+
+						"of %s. The node returns by itself once that is fast; until then, restart no other", err, n.Data))
+				}
 			}
 		}
 		if progress.advance(state) {

@@ -51,7 +51,8 @@ func (w *watcher) observe(subscriptions []wire.Subscription, now time.Time) {
 		if e == nil {
 			e = new(endpoint)
 		}
-		if current[s.ID] = e; s.State != nil {
+		current[s.ID] = e
+		if s.State != nil {
 			w.report(s.URL, e, s.State, now)
 		}
 	}
@@ -69,7 +70,8 @@ func (w *watcher) report(url string, e *endpoint, state *wire.SubscriptionState,
 	if fresh >= e.failed { // otherwise a new leader has started from zero
 		fresh -= e.failed
 	}
-	if e.failed = state.Failed; state.RecentErrors == nil {
+	e.failed = state.Failed
+	if state.RecentErrors == nil {
 		return
 	}
 	for _, failure := range slices.Backward(*state.RecentErrors) {

@@ -231,7 +231,8 @@ func Route(file string) (string, error) {
 			return "", fmt.Errorf("%q does not serve POST, which a push uses", file)
 		}
 		*name = strings.TrimSuffix(*name, ".post")
-		if parts = withoutIndex(parts[1:]); parts[0] == "routes" {
+		parts = withoutIndex(parts[1:])
+		if parts[0] == "routes" {
 			parts = parts[1:]
 		}
 	default:
