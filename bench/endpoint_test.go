@@ -45,16 +45,16 @@ func (n *fakeNode) Propose(_ context.Context, p raft.Proposal) (raft.Reply, erro
 	case *proto.Receive:
 		give := min(c.Max, n.waiting)
 		n.waiting -= give
-		r := raft.Reply{Result: proto.Result{Deliveries: make([]proto.Delivery, give)}}
+		r := raft.Reply{Deliveries: make([]proto.Delivery, give)}
 		for i := range r.Deliveries {
 			r.Deliveries[i].Receipt = proto.Receipt{Offset: uint64(i), Epoch: 1}
 		}
 		return r, nil
 	case *proto.Settle:
 		n.settled += len(c.Receipts)
-		return raft.Reply{Result: proto.Result{Codes: make([]errs.Code, len(c.Receipts))}}, nil
+		return raft.Reply{Codes: make([]errs.Code, len(c.Receipts))}, nil
 	}
-	return raft.Reply{Result: proto.Result{Code: errs.Unsupported}}, nil
+	return raft.Reply{Code: errs.Unsupported}, nil
 }
 
 func TestEndpoint(t *testing.T) {

@@ -35,7 +35,7 @@ func TestPush(t *testing.T) {
 	defer s.Close()
 	w := httpWorkload()
 	w.Publishers = 0
-	d := &PushDriver{HTTPDriver: HTTPDriver{Addrs: []string{s.Listener.Addr().String()}, Workload: w}}
+	d := &PushDriver{Addrs: []string{s.Listener.Addr().String()}, Workload: w}
 	if err := d.Prepare(); err != nil {
 		t.Fatal(err)
 	}

@@ -149,7 +149,7 @@ func Push(ctx context.Context, s *Subject, w Workload, concurrencies []int, prog
 			if half {
 				one.Rate = max(1, rate/2)
 			}
-			d := &PushDriver{HTTPDriver: HTTPDriver{Addrs: []string{leader.HTTP}, Workload: one}, Concurrency: &at}
+			d := &PushDriver{Addrs: []string{leader.HTTP}, Workload: one, Concurrency: &at}
 			res, err := runPrepared(ctx, one, d, Hooks{Progress: progress})
 			if err := errors.Join(err, d.Close()); err != nil {
 				return r, err
@@ -193,7 +193,7 @@ func PushDisrupted(ctx context.Context, s *Subject, w Workload, d Disruption, pr
 	// Measure the gaps between pushes, treating them all as coming from one undisrupted node.
 	watch := newGapWatch(1, -1)
 	begin, wait := inBackground(func() error { return disrupt(ctx, s, d, d.fault(s, leader.ID, w.Duration), watch) })
-	driver := &PushDriver{HTTPDriver: HTTPDriver{Addrs: others, Workload: w, Timeout: disruptedTimeout}}
+	driver := &PushDriver{Addrs: others, Workload: w, Timeout: disruptedTimeout}
 	res, err := runPrepared(ctx, w, driver, Hooks{
 		Progress: progress,
 		Begin:    begin,

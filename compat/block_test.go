@@ -29,7 +29,7 @@ func (b *stoppedBackend) Propose(ctx context.Context, p raft.Proposal) (raft.Rep
 	case <-p.Stop:
 		if !b.silent {
 			read := proto.StreamRead{Key: "k", Entries: []proto.StreamEntry{{ID: proto.StreamID{Ms: 1, Seq: 1}, Fields: [][]byte{[]byte("f"), []byte("v")}}}}
-			return raft.Reply{Result: proto.Result{Stream: &proto.StreamResult{Reads: []proto.StreamRead{read}}}}, nil
+			return raft.Reply{Stream: &proto.StreamResult{Reads: []proto.StreamRead{read}}}, nil
 		}
 		<-ctx.Done()
 	case <-ctx.Done():

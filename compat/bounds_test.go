@@ -96,7 +96,7 @@ func TestRepliesBehindWrite(t *testing.T) {
 	write := <-held
 	x := proto.Answer{Stream: &proto.StreamAnswer{Value: new(kv.Bulk(make([]byte, 300<<10))).AppendTo(nil)}}
 	for range 5 {
-		(<-held)(raft.Reply{Result: proto.Result{Stream: &proto.StreamResult{Exec: []proto.ExecResult{{Answer: &x}}}}}, nil)
+		(<-held)(raft.Reply{Stream: &proto.StreamResult{Exec: []proto.ExecResult{{Answer: &x}}}}, nil)
 	}
 	waitFor(t, "the client to be cut off", func() bool { return closedBy(t, reg, "output") == 2 })
 	write(raft.Reply{}, nil)

@@ -127,5 +127,5 @@ func (c *conn) repeatRead(s *replies.Slot, q proto.Query, number uint64) {
 	if render.IsCommandResult(errs.CodeOf(err)) && !c.repeats.Repeated(number) {
 		err = errNotRepeatable
 	}
-	s.Complete(raft.Reply{Result: proto.Result{Stream: &proto.StreamResult{Exec: []proto.ExecResult{{Answer: &a}}}}}, err)
+	s.Complete(raft.Reply{Stream: &proto.StreamResult{Exec: []proto.ExecResult{{Answer: &a}}}}, err)
 }

@@ -26,7 +26,7 @@ func TestRuns(t *testing.T) {
 	b.submit = func(cmd proto.Command, done func(raft.Reply, error)) {
 		if ack, ok := cmd.(*proto.StreamAck); ok {
 			got = append(got, fmt.Sprint("ack", ack.Group, len(ack.IDs)))
-			r := raft.Reply{Result: proto.Result{Stream: &proto.StreamResult{}}}
+			r := raft.Reply{Stream: &proto.StreamResult{}}
 			for _, id := range ack.IDs { // entries of odd milliseconds are pending
 				status := proto.StatusNotFound
 				if id.Ms%2 == 1 {
@@ -118,7 +118,7 @@ func TestGetThenDelete(t *testing.T) {
 }
 
 func replyOf(v kv.Value) raft.Reply {
-	return raft.Reply{Result: proto.Result{Stream: &proto.StreamResult{Value: v.AppendTo(nil)}}}
+	return raft.Reply{Stream: &proto.StreamResult{Value: v.AppendTo(nil)}}
 }
 
 func testGetThen(t *testing.T, line, reply string) {

@@ -40,7 +40,7 @@ type UpstreamShard struct {
 }
 
 func (s *Server) newProxy() *proxy.Pool {
-	return &proxy.Pool{Config: proxy.Config{
+	return &proxy.Pool{
 		Upstream: s.opts.Upstream, WriteTimeout: s.limits.WriteTimeout, Silence: s.limits.UpstreamSilence, Budget: s.memory.Take, Log: s.log, Group: &s.wg,
 		Passed:  func(n int) { s.metrics.passed.Add(float64(n)) },
 		Refused: func(n int) { s.metrics.upstream.WithLabelValues("refused").Add(float64(n)) },
@@ -54,8 +54,7 @@ func (s *Server) newProxy() *proxy.Pool {
 				out[i] = proxy.Shard(shard)
 			}
 			return out, err
-		},
-	}}
+		}}
 }
 
 func (c *conn) upstreamRequest(args [][]byte) passthrough.Request {

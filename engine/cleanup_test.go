@@ -63,7 +63,7 @@ func setAside(l backlogLog) {
 
 func setAsideWithoutRoster(l backlogLog) {
 	l.publishKeys(100, "old")
-	pinned := settings.WithSubscribers(proto.GroupSettings{}, []settings.Subscriber{{Group: proto.GroupSettings{Deployment: "new"}}})
+	pinned := settings.WithSubscribers(proto.GroupSettings{}, []settings.Subscriber{{Deployment: "new"}})
 	l.do(&proto.GroupOverride{Topic: "t", Group: "g", Revision: 1, Settings: &pinned})
 	l.publishKeys(4000, "new", "old")
 }

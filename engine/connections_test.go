@@ -28,7 +28,7 @@ func (l connectorLog) sender(id, epoch, lowest uint64) proto.Sender {
 }
 
 func tagOf(s proto.Sender, number uint64, mode proto.TagMode) *proto.Tag {
-	return &proto.Tag{Sender: s, Span: proto.Span{Number: number, Count: 1}, Mode: mode}
+	return &proto.Tag{Sender: s, Number: number, Count: 1, Mode: mode}
 }
 
 func (l connectorLog) tagged(tag *proto.Tag, line string) proto.Result {

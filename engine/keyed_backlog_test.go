@@ -33,7 +33,7 @@ var backlogShapes = []backlogShape{
 func rosterOverride(revision uint64, roster standings, deployments ...string) *proto.GroupOverride {
 	var subscribers []settings.Subscriber
 	for _, d := range deployments {
-		subscribers = append(subscribers, settings.Subscriber{Group: proto.GroupSettings{Deployment: d}})
+		subscribers = append(subscribers, settings.Subscriber{Deployment: d})
 	}
 	override := settings.WithRoster(settings.WithSubscribers(proto.GroupSettings{}, subscribers), &settings.Roster{Standings: roster})
 	return &proto.GroupOverride{Topic: "t", Group: "g", Revision: revision, Settings: &override}

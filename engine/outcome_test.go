@@ -124,9 +124,9 @@ func TestLostMessageIsNotShownAsAcknowledged(t *testing.T) {
 func TestEachDeploymentHasItsSubscriptionsRetryPolicy(t *testing.T) {
 	l := openBacklog(t, feature.Level4, Options{residentSlots: -1}, proto.GroupSettings{MaxDeliveries: 3})
 	subscribers := []settings.Subscriber{
-		{Group: proto.GroupSettings{Deployment: "a", MaxDeliveries: 2, Park: settings.On}},
-		{Group: proto.GroupSettings{Deployment: "b", MaxDeliveries: 5}},
-		{Group: proto.GroupSettings{Deployment: "c"}},
+		{Deployment: "a", MaxDeliveries: 2, Park: settings.On},
+		{Deployment: "b", MaxDeliveries: 5},
+		{Deployment: "c"},
 	}
 	override := &proto.GroupOverride{Topic: "t", Group: "g", Settings: new(settings.WithSubscribers(settings.Combine(subscribers), subscribers))}
 	want(t, "at level 4", l.do(override).Code, errs.BadRequest)

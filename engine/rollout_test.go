@@ -89,7 +89,7 @@ func TestLaterMessagesOfAnOlderDeploymentAreSetAside(t *testing.T) {
 		for _, subscribed := range []bool{true, false} {
 			atLevels5And6(t, proto.GroupSettings{Ordered: ordered}, five, "[2 5 8] 0 ready, cursor 10, ", func(l backlogLog) string {
 				if subscribed {
-					override := settings.WithSubscribers(proto.GroupSettings{}, []settings.Subscriber{{Group: proto.GroupSettings{Deployment: "old"}}})
+					override := settings.WithSubscribers(proto.GroupSettings{}, []settings.Subscriber{{Deployment: "old"}})
 					l.do(&proto.GroupOverride{Topic: "t", Group: "other", Revision: l.next(), Settings: &override})
 					l.sendFor("new", 0)
 				} else {

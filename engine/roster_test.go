@@ -21,7 +21,7 @@ func (l backlogLog) route(group string, roster standings, deployments ...string)
 func (l backlogLog) sharedRoute(group string, sharing settings.Sharing, roster standings, deployments ...string) {
 	var subscribers []settings.Subscriber
 	for _, d := range deployments {
-		subscribers = append(subscribers, settings.Subscriber{Group: proto.GroupSettings{Deployment: d}})
+		subscribers = append(subscribers, settings.Subscriber{Deployment: d})
 	}
 	override := settings.WithRoster(settings.WithSubscribers(proto.GroupSettings{}, subscribers),
 		&settings.Roster{Standings: roster, Partial: sharing != 0, Sharing: sharing})

@@ -465,7 +465,7 @@ func (s *scenario) apply(d *datadriven.TestData, arg func(string) (string, bool)
 	var eb proto.EntryBuilder
 	eb.Reset(1, s.log.now, 0)
 	var cmds []proto.Command
-	for _, line := range strings.Split(d.Input, "\n") {
+	for line := range strings.SplitSeq(d.Input, "\n") {
 		number := uint64(0)
 		if head, rest, ok := strings.Cut(line, ": "); ok {
 			number, line = num(head), rest

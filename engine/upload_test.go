@@ -365,7 +365,7 @@ func TestPartsAreNotKept(t *testing.T) {
 	l.e.shard.Store.Packs.Close()
 	for topic, want := range map[string]string{"t": "abde", "u": "c"} {
 		got := drain(t, l, topic, "g")
-		for _, body := range strings.Split(want, "") {
+		for body := range strings.SplitSeq(want, "") {
 			if got[body] != 1 {
 				t.Errorf("%s: %v", topic, got)
 			}

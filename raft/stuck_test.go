@@ -25,7 +25,7 @@ func TestStuckLeaderIsReplaced(t *testing.T) {
 				}
 				return false
 			}))
-			probe(n).Deliver(&hraft.RequestVoteRequest{RPCHeader: hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax}})
+			probe(n).Deliver(&hraft.RequestVoteRequest{ProtocolVersion: hraft.ProtocolVersionMax})
 		},
 		"the apply loop": func(t *testing.T, n *Node, block func()) {
 			n.OnKeys(func([]string) { block() })

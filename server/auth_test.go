@@ -235,7 +235,7 @@ func TestQuotaOfRefused(t *testing.T) {
 		if full.Load() {
 			return raft.Reply{}, errs.Of(errs.DiskFull)
 		}
-		return raft.Reply{Result: proto.Result{Published: proto.Published{Index: 7, Pos: 1, Count: 1}}}, nil
+		return raft.Reply{Published: proto.Published{Index: 7, Pos: 1, Count: 1}}, nil
 	}}
 	_, base := start(t, Options{Backend: backend, Authorizer: authenticator(t, map[string]string{"all": "publish"}, auth.Limits{BytesPerDay: 1000})})
 	send := func() reply {

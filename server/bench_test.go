@@ -37,7 +37,7 @@ func benchServer(b *testing.B) *Server {
 		if err != nil {
 			return raft.Reply{}, err
 		}
-		return raft.Reply{Index: 1 << 30, Term: 3, Zones: 3, Result: proto.Result{Published: proto.Published{Index: 1 << 30, Count: uint32(info.Messages)}}}, nil
+		return raft.Reply{Index: 1 << 30, Term: 3, Zones: 3, Published: proto.Published{Index: 1 << 30, Count: uint32(info.Messages)}}, nil
 	}}})
 	if err != nil {
 		b.Fatal(err)

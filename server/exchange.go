@@ -40,7 +40,7 @@ var exchanges = sync.Pool{New: func() any { return new(exchange) }}
 // ServeHTTP implements http.Handler.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	x := exchanges.Get().(*exchange)
-	*x = exchange{s: s, Context: request.Context{Env: &s.env, W: w, R: r, Start: time.Now()}}
+	*x = exchange{s: s, Env: &s.env, W: w, R: r, Start: time.Now()}
 	defer func() {
 		if p := recover(); p != nil {
 			// Log the panic and abort only this request's connection.

@@ -37,7 +37,7 @@ func newBlocking() *blocking {
 		b.entered <- struct{}{}
 		select {
 		case <-b.release:
-			return raft.Reply{Result: proto.Result{Published: proto.Published{Index: 1, Count: 1}}, Index: 1, Term: 1, Zones: 3}, nil
+			return raft.Reply{Published: proto.Published{Index: 1, Count: 1}, Index: 1, Term: 1, Zones: 3}, nil
 		case <-ctx.Done():
 			return raft.Reply{}, errs.Of(errs.OutcomeUnknown).With(ctx.Err())
 		case <-p.Stop:

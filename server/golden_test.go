@@ -155,7 +155,7 @@ func TestAnswerForms(t *testing.T) {
 		},
 	}
 	backend := &fakeBackend{propose: func(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
-		return raft.Reply{Result: proto.Result{Deliveries: deliveries}}, nil
+		return raft.Reply{Deliveries: deliveries}, nil
 	}}
 	var b bytes.Buffer
 	for _, accept := range []string{wire.MediaMultipart, wire.MediaNDJSON, wire.MediaBatch} {

@@ -221,7 +221,7 @@ func TestLargeDurability(t *testing.T) {
 		if p.Require == raft.AllZones {
 			return raft.Reply{}, errs.Of(errs.ZonesUnavailable)
 		}
-		return raft.Reply{Result: proto.Result{Published: proto.Published{Index: 7, Pos: 1, Count: 1}}}, nil
+		return raft.Reply{Published: proto.Published{Index: 7, Pos: 1, Count: 1}}, nil
 	}
 	_, base := start(t, Options{Backend: backend})
 	// In a batch, so that the body has been read when the answer comes.
@@ -253,7 +253,7 @@ func TestLargeBreaksOff(t *testing.T) {
 		backend.propose = func(context.Context, raft.Proposal) (raft.Reply, error) {
 			d := proto.Delivery{ID: proto.MessageID{Index: 1, Kind: proto.KindPlain}, Receipt: proto.Receipt{Topic: 1, Group: 1, Epoch: 1}, Count: 1, PublishedAt: 1,
 				Large: &proto.Large{Upload: 1, Parts: 3, Bytes: 3 * limits.PartBytes, CRC: 1}}
-			return raft.Reply{Result: proto.Result{Deliveries: []proto.Delivery{d}}}, nil
+			return raft.Reply{Deliveries: []proto.Delivery{d}}, nil
 		}
 		_, base := start(t, Options{Backend: backend})
 		for _, form := range []string{wire.MediaMultipart, wire.MediaNDJSON, wire.MediaBatch} {
@@ -327,7 +327,7 @@ func TestLateIsNoDelivery(t *testing.T) {
 			}
 			s, ok := command.(*proto.Settle)
 			if !ok {
-				return raft.Reply{Result: proto.Result{Deliveries: deliveries(7)}}, nil
+				return raft.Reply{Deliveries: deliveries(7)}, nil
 			}
 			if (s.Op == proto.TakeBack) == c.byID || s.Visibility != 0 || s.Topic != "t" || s.Group != "g" {
 				t.Errorf("%s: proposed %+v", name, s)
@@ -337,7 +337,7 @@ func TestLateIsNoDelivery(t *testing.T) {
 			for _, r := range s.Receipts {
 				taken = append(taken, r.Offset)
 			}
-			return raft.Reply{Result: proto.Result{Codes: make([]errs.Code, len(s.Receipts))}}, nil
+			return raft.Reply{Codes: make([]errs.Code, len(s.Receipts))}, nil
 		}
 		_, base := start(t, Options{Backend: backend})
 		path := base + "/api/v3/topic/t/consumer/g"

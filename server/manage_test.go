@@ -414,7 +414,7 @@ func TestRedriveEndsEarly(t *testing.T) {
 		case 5:
 			stopping.Load().Drain()
 		}
-		return raft.Reply{Result: proto.Result{Count: 3, Next: 9}}, nil
+		return raft.Reply{Count: 3, Next: 9}, nil
 	}}
 	s, base := start(t, Options{Backend: backend})
 	stopping.Store(s)

@@ -16,7 +16,6 @@ import (
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/server/auth"
-	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -71,7 +70,7 @@ func refs(t *testing.T, root, at any, path string) {
 	case map[string]any:
 		if ref, ok := at["$ref"].(string); ok {
 			target := root
-			for _, name := range strings.Split(strings.TrimPrefix(ref, "#/"), "/") {
+			for name := range strings.SplitSeq(strings.TrimPrefix(ref, "#/"), "/") {
 				m, _ := target.(map[string]any)
 				target = m[name]
 			}
@@ -117,7 +116,7 @@ func TestOpenAPIRoutes(t *testing.T) {
 			}
 			method := strings.ToUpper(key)
 			path := strings.NewReplacer("{topic}", "t", "{group}", "g", "{id}", "i", "{name}", "n", "{messageId}", "m", "{receiptHandle}", "r").Replace(pattern)
-			x := &exchange{s: s, Context: request.Context{R: &http.Request{Method: method}}}
+			x := &exchange{s: s, R: &http.Request{Method: method}}
 			x.R.URL = mustURL(t, path)
 			if handle, _, e := x.route(); e != nil || handle == nil {
 				t.Errorf("openapi.yaml has %s %s, which no route answers: %v", method, pattern, e)
@@ -133,7 +132,7 @@ func TestOpenAPIRoutes(t *testing.T) {
 			}
 			// Each variable of the path is described.
 			parameters := fmtParameters(doc, item["parameters"]) + fmtParameters(doc, o["parameters"])
-			for _, segment := range strings.Split(pattern, "/") {
+			for segment := range strings.SplitSeq(pattern, "/") {
 				if variable(segment) && !strings.Contains(parameters, " "+segment) {
 					t.Errorf("%s %s does not describe %s", method, pattern, segment)
 				}

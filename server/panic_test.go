@@ -25,7 +25,7 @@ func TestPanic(t *testing.T) {
 		if command.(*proto.Publish).Topic == "bad" {
 			panic("a mistake")
 		}
-		return raft.Reply{Result: proto.Result{Published: proto.Published{Index: 1, Count: 1}}}, nil
+		return raft.Reply{Published: proto.Published{Index: 1, Count: 1}}, nil
 	}}
 	s, err := New(Options{Backend: b, Logger: hclog.New(&hclog.LoggerOptions{Output: &log}), Limits: Limits{Requests: 2}})
 	if err != nil {

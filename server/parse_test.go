@@ -249,7 +249,7 @@ func FuzzPath(f *testing.F) {
 		if err != nil {
 			return
 		}
-		x := &exchange{s: s, Context: request.Context{R: &http.Request{Method: method, URL: u, Header: http.Header{}}}}
+		x := &exchange{s: s, R: &http.Request{Method: method, URL: u, Header: http.Header{}}}
 		h, _, e := x.route()
 		if (h == nil) == (e == nil) {
 			t.Fatalf("%s %s: handler %v, error %v", method, path, h != nil, e)

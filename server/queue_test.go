@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"mime"
 	"mime/multipart"
 	"net/http"
@@ -110,7 +111,7 @@ func strictParts(t testing.TB, contentType string, body []byte) []received {
 			t.Fatal("a part without an empty line")
 		}
 		m := received{head: map[string]string{}}
-		for _, line := range strings.Split(string(head), "\r\n") {
+		for line := range strings.SplitSeq(string(head), "\r\n") {
 			name, value, _ := strings.Cut(line, ": ")
 			if _, twice := m.head[strings.ToLower(name)]; twice {
 				t.Fatalf("header twice: %q", head)
@@ -131,7 +132,7 @@ var receiveForms = map[string]func(t testing.TB, r reply) []received{
 		return strictParts(t, r.header.Get("Content-Type"), r.body)
 	},
 	wire.MediaNDJSON: func(t testing.TB, r reply) (out []received) {
-		for _, line := range bytes.Split(bytes.TrimSuffix(r.body, []byte("\n")), []byte("\n")) {
+		for line := range bytes.SplitSeq(bytes.TrimSuffix(r.body, []byte("\n")), []byte("\n")) {
 			var m wire.Message
 			if err := json.Unmarshal(line, &m); err != nil {
 				t.Fatalf("%v: %s", err, line)
@@ -140,9 +141,7 @@ var receiveForms = map[string]func(t testing.TB, r reply) []received{
 				"content-type": m.ContentType, "vqs-message-id": m.MessageID, "vqs-receipt-handle": m.ReceiptHandle,
 				"vqs-delivery-count": fmt.Sprint(m.DeliveryCount), "vqs-timestamp": m.Timestamp, "vqs-expires-at": m.ExpiresAt,
 			}
-			for name, value := range m.Headers {
-				head[name] = value
-			}
+			maps.Copy(head, m.Headers)
 			out = append(out, received{head, m.Body})
 		}
 		return out
@@ -154,7 +153,7 @@ var receiveForms = map[string]func(t testing.TB, r reply) []received{
 				t.Fatal(err)
 			}
 			m := received{head: map[string]string{}, body: body}
-			for _, line := range strings.Split(strings.TrimSuffix(string(head), "\n"), "\n") {
+			for line := range strings.SplitSeq(strings.TrimSuffix(string(head), "\n"), "\n") {
 				name, value, _ := strings.Cut(line, ": ")
 				m.head[strings.ToLower(name)] = value
 			}
@@ -573,7 +572,7 @@ func TestDurabilityOfAPublish(t *testing.T) {
 	asked := make(chan raft.Require, 1)
 	_, base := start(t, Options{Backend: &fakeBackend{propose: func(_ context.Context, p raft.Proposal) (raft.Reply, error) {
 		asked <- p.Require
-		return raft.Reply{Zones: 2, Result: proto.Result{Published: proto.Published{Index: 7, Count: 1}}}, nil
+		return raft.Reply{Zones: 2, Published: proto.Published{Index: 7, Count: 1}}, nil
 	}}})
 	for _, path := range []string{"/api/v3/topic/t", "/api/v3/topic/t/batch"} {
 		for value, want := range map[string]raft.Require{"": raft.Default, "in-sync": raft.InSyncZones, "all": raft.AllZones} {
@@ -594,7 +593,7 @@ func TestDurabilityOfAPublish(t *testing.T) {
 // What the engine does not support yet is refused as such, once its headers were found valid.
 func TestUnsupported(t *testing.T) {
 	_, base := start(t, Options{Backend: &fakeBackend{propose: func(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
-		return raft.Reply{Result: proto.Result{Code: errs.Unsupported}}, nil
+		return raft.Reply{Code: errs.Unsupported}, nil
 	}}})
 	for _, h := range [][]string{{wire.HeaderDelay, "5"}, {wire.HeaderIdempotencyKey, "k"}, {wire.HeaderDeployment, "d1"}} {
 		expect(t, call(t, "POST", base+"/api/v3/topic/t", nil, h...), 501, "unsupported")

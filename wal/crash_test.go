@@ -94,12 +94,8 @@ func (m *model) clone() *model {
 	for id, s := range m.shards {
 		c := out.shard(id)
 		c.first, c.next = s.first, s.next
-		for k, v := range s.entries {
-			c.entries[k] = v
-		}
-		for k, v := range s.stable {
-			c.stable[k] = v
-		}
+		maps.Copy(c.entries, s.entries)
+		maps.Copy(c.stable, s.stable)
 	}
 	return out
 }

@@ -155,7 +155,7 @@ func open(t testing.TB, d *sim.Disk) outcome {
 func sample(n, most int64) []int64 {
 	var out []int64
 	rng := rand.New(rand.NewPCG(3, 3))
-	for i := int64(0); i < n; i++ {
+	for i := range n {
 		if n <= most || rng.Int64N(n) < most {
 			out = append(out, i)
 		}

@@ -62,7 +62,7 @@ func TestGoldenSegment(t *testing.T) {
 	text, err := os.ReadFile(path)
 	must(t, err)
 	content := make([]byte, 32<<10)
-	for _, line := range strings.Fields(strings.ReplaceAll(string(text), " ", "")) {
+	for line := range strings.FieldsSeq(strings.ReplaceAll(string(text), " ", "")) {
 		raw, err := hex.DecodeString(line)
 		must(t, err)
 		copy(content[binary.BigEndian.Uint32(raw):], raw[4:])
@@ -106,7 +106,7 @@ func FuzzSegment(f *testing.F) {
 	text, err := os.ReadFile(filepath.Join("testdata", goldenSegment))
 	if err == nil {
 		content := make([]byte, 16<<10)
-		for _, line := range strings.Fields(strings.ReplaceAll(string(text), " ", "")) {
+		for line := range strings.FieldsSeq(strings.ReplaceAll(string(text), " ", "")) {
 			if raw, err := hex.DecodeString(line); err == nil && binary.BigEndian.Uint32(raw) < uint32(len(content)) {
 				copy(content[binary.BigEndian.Uint32(raw):], raw[4:])
 			}

@@ -154,9 +154,7 @@ func TestReadersBesideWriters(t *testing.T) {
 	var done atomic.Bool
 	var readers sync.WaitGroup
 	for r := range 4 {
-		readers.Add(1)
-		go func() {
-			defer readers.Done()
+		readers.Go(func() {
 			at := uint64(1)
 			for !done.Load() {
 				first, end := s.Range()
@@ -178,11 +176,9 @@ func TestReadersBesideWriters(t *testing.T) {
 				}
 				at++
 			}
-		}()
+		})
 	}
-	readers.Add(1)
-	go func() { // somebody waits for the disk, and looks at the figures
-		defer readers.Done()
+	readers.Go(func() { // somebody waits for the disk, and looks at the figures
 		for !done.Load() {
 			if err := w.WaitDurable(w.Written(), nil); err != nil {
 				t.Errorf("wait: %v", err)
@@ -194,7 +190,7 @@ func TestReadersBesideWriters(t *testing.T) {
 				t.Error("more is durable than was written")
 			}
 		}
-	}()
+	})
 	term := uint64(1)
 	next := uint64(1)
 	for round := 1; next <= last; round++ {

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"sort"
+	"slices"
 
 	"tercet.dev/tercet/wal/disk"
 )
@@ -39,8 +39,8 @@ func list(fsys disk.FS, dir string) (listing, error) {
 			l.lock = true
 		}
 	}
-	sort.Slice(l.segments, func(i, j int) bool { return l.segments[i] < l.segments[j] })
-	sort.Slice(l.pool, func(i, j int) bool { return l.pool[i] < l.pool[j] })
+	slices.Sort(l.segments)
+	slices.Sort(l.pool)
 	return l, nil
 }
 
@@ -238,7 +238,7 @@ func (p *segmentOpener) findChain(l listing) (chain, error) {
 	for id := range have {
 		c.stale = append(c.stale, id)
 	}
-	sort.Slice(c.stale, func(i, j int) bool { return c.stale[i] < c.stale[j] })
+	slices.Sort(c.stale)
 	return c, nil
 }
 
@@ -463,8 +463,7 @@ func (p *replay) run(c *chain, open func(link) (*scanner, error)) (tail scanResu
 		}
 		st, err := sc.scan(l.end, p)
 		if err != nil {
-			var corrupt *CorruptionError
-			if errors.As(err, &corrupt) {
+			if _, ok := errors.AsType[*CorruptionError](err); ok {
 				return scanResult{}, err
 			}
 			return scanResult{}, fmt.Errorf("%s: %w", p.p.path(l.id), err)
@@ -643,8 +642,7 @@ func (w *WAL) adoptShard(id uint16, in *replayedShard) {
 
 // wrapOpen adds context to an error, except to a *CorruptionError, whose message is already complete.
 func wrapOpen(err error) error {
-	var corrupt *CorruptionError
-	if errors.As(err, &corrupt) {
+	if _, ok := errors.AsType[*CorruptionError](err); ok {
 		return err
 	}
 	return fmt.Errorf("wal: read the log: %w", err)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net"
 	"strconv"
@@ -75,9 +76,7 @@ func TestFailover(t *testing.T) {
 							mu.Lock()
 							defer mu.Unlock()
 							m := map[int]int{}
-							for k, v := range outcomes {
-								m[k] = v
-							}
+							maps.Copy(m, outcomes)
 							return m
 						}())
 					}

@@ -130,7 +130,7 @@ func split(node []byte, height int) []piece {
 		if entries >= least && (size >= target || len(start)-len(after) > nodeBytes) && (height == 0 || len(after) > 0) {
 			p.entries = bytes.Clone(start[:size])
 			pieces = append(pieces, p)
-			p, start, entries = piece{child: child{separator: key}}, rest, 0
+			p, start, entries = piece{separator: key}, rest, 0
 			if height == 0 {
 				p.separator = shortestAbove(previous, key)
 			}

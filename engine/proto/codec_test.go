@@ -29,7 +29,7 @@ func sampleQueueCommands() map[string]Command {
 		"init again":        &Init{ClusterID: "c-2", Secret: nil, Level: 1, Refound: true},
 		"open intake":       &OpenIntake{Node: "n1.5f3a", Nonce: 1 << 40},
 		"tick":              &Tick{},
-		"resume":            &Resume{Sender: Sender{Connection: ConnectionID{Hi: 1, Lo: 2}, Epoch: 3, Lowest: 4, Since: 500}, Next: 6},
+		"resume":            &Resume{Connection: ConnectionID{Hi: 1, Lo: 2}, Epoch: 3, Lowest: 4, Since: 500, Next: 6},
 		"fence":             &Fence{Resume: 300, Busy: true},
 		"transaction stage": &StageOpen{},
 		"transaction commit": &TransactionCommit{Rows: 1 << 60, Staged: 5, FirstExpiry: 9000, Requests: []RequestID{{Intake: 3, Number: 200}}, Streams: []Watch{{Key: "s", Version: 7}},

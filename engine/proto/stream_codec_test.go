@@ -55,7 +55,7 @@ func sampleStreamCommands() map[string]Command {
 		"getdel":     &StringGetDel{Key: "k"},
 		"call":       &Call{Args: fieldsOf("incrby", "k", "2")},
 		"uploaded":   &Uploaded{Upload: 7, Bytes: 5 << 20},
-		"blpop":      &BlockingCall{Call: Call{DB: 1, Args: fieldsOf("blpop", "k", "0")}},
+		"blpop":      &BlockingCall{DB: 1, Args: fieldsOf("blpop", "k", "0")},
 		"script":     &Script{Request: []byte("request")},
 		"effects": &ScriptEffects{Position: 1, At: Stamp{Cluster: 2, Wall: 3}, Listed: true, Rows: 4, Streams: 5, Reads: []Watch{{Key: "k", Version: 6}},
 			Writes: codec.AppendBytes(nil, callOf("incr k").AppendTo(nil)), Reply: []byte("reply")},

@@ -216,7 +216,7 @@ func Codes() []Code {
 
 // ByName finds a code by its stable name.
 func ByName(name string) (Code, bool) {
-	for c := OK; c < codeCount; c++ {
+	for c := range codeCount {
 		if catalogue[c].Name == name {
 			return c, true
 		}

@@ -43,7 +43,7 @@ func facts(t *testing.T, from, to string) *Facts {
 		if err != nil {
 			t.Fatal(err)
 		}
-		f.Nodes = append(f.Nodes, Node{ClusterNode: wire.ClusterNode{ID: id, LevelMax: 10}, Metrics: m, Asked: now, Responded: now.Add(time.Millisecond)})
+		f.Nodes = append(f.Nodes, Node{ID: id, LevelMax: 10, Metrics: m, Asked: now, Responded: now.Add(time.Millisecond)})
 	}
 	return f
 }

@@ -10,8 +10,8 @@ import (
 )
 
 func TestNonMembers(t *testing.T) {
-	up := Node{ClusterNode: wire.ClusterNode{ID: "n1", HTTP: "n1:7300", InSync: true}, URL: "http://forwarded"}
-	down := Node{ClusterNode: wire.ClusterNode{ID: "n2", HTTP: "n2:7300", Unreachable: true}, Err: io.EOF}
+	up := Node{ID: "n1", HTTP: "n1:7300", InSync: true, URL: "http://forwarded"}
+	down := Node{ID: "n2", HTTP: "n2:7300", Unreachable: true, Err: io.EOF}
 	for name, k := range map[string]struct {
 		nodes []Node
 		url   string

@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-
-	"tercet.dev/tercet/server/wire"
 )
 
 func TestClientsOfOneNode(t *testing.T) {
@@ -30,7 +28,7 @@ tercet_compat_commands_total{command=%q} 1
 			if err != nil {
 				t.Fatal(err)
 			}
-			f.Nodes = append(f.Nodes, Node{ClusterNode: wire.ClusterNode{ID: fmt.Sprint("n", i+1)}, Metrics: m})
+			f.Nodes = append(f.Nodes, Node{ID: fmt.Sprint("n", i+1), Metrics: m})
 		}
 		if found := diagnoseValkey(&f); (len(found) == 1 && strings.Contains(found[0].Message, "are to n2")) != c.warns {
 			t.Errorf("%s: %v", name, found)

@@ -60,7 +60,7 @@ func TestOnlyAHealthyEndpointReceivesAhead(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := Subscription{Topic: "orders", MaxConcurrency: 1, BatchSize: int64(c.batch)}
 			e := testEndpoint(s)
-			e.bound(s.target(), settings.Effective{Group: settings.Group{MaxConcurrency: 1, MaxDeliveries: c.deliveries, Park: settings.Choose(c.park)}, GroupConcurrency: c.ofGroup})
+			e.bound(s.target(), settings.Effective{MaxConcurrency: 1, MaxDeliveries: c.deliveries, Park: settings.Choose(c.park), GroupConcurrency: c.ofGroup})
 			if c.before != nil {
 				c.before(t, e)
 			}

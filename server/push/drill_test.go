@@ -221,7 +221,7 @@ func TestEndpointHangsAndIsLeft(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r, hung := newRig(t), newEndpointServer(t)
-			w := wire.Subscription{Topic: "order-*", ConsumerGroup: "g", URL: hung.URL, LeaseSeconds: n64(leaseMax), MaxDeliveries: n64(1)}
+			w := wire.Subscription{Topic: "order-*", ConsumerGroup: "g", URL: hung.URL, LeaseSeconds: new(leaseMax), MaxDeliveries: n64(1)}
 			waiting := r.hangs(w, hung, orders())
 			if err := leave(r, w); err != nil {
 				t.Fatal(err)
@@ -251,7 +251,7 @@ func TestEndpointHangsAndIsLeft(t *testing.T) {
 // message is there before the next one is published. It is no overload, either.
 func TestEndpointSlow(t *testing.T) {
 	r, slow, quick := newRig(t), newEndpointServer(t), newEndpointServer(t)
-	late := r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "slow", URL: slow.URL, LeaseSeconds: n64(leaseMax)})
+	late := r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "slow", URL: slow.URL, LeaseSeconds: new(leaseMax)})
 	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "quick", URL: quick.URL})
 	answer := func() {
 		t.Helper()

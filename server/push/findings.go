@@ -26,7 +26,7 @@ func (c *catalog) routing(schedules []wire.PlanSchedule) *planner.Routing {
 	subs := make([]*planner.Subscription, len(c.subs))
 	for i, s := range c.subs {
 		subs[i] = &planner.Subscription{Source: s.Source, Retiring: s.Retiring, MaxDeliveries: s.MaxDeliveries,
-			PlanSubscription: wire.PlanSubscription{Topic: s.Topic, ConsumerGroup: s.Group, DeploymentID: s.Deployment, URL: s.URL}}
+			Topic: s.Topic, ConsumerGroup: s.Group, DeploymentID: s.Deployment, URL: s.URL}
 		if len(s.Secrets) > 0 {
 			subs[i].Secret = s.Secrets[0].Text
 		}

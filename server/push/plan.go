@@ -83,7 +83,7 @@ func makePlan(subs []*Subscription, known map[string][]string) *plan {
 			g = &groupSettings{retiring: true}
 			p.settings[at.groupKey] = g
 		}
-		one := settings.Subscriber{Group: settings.Group{Deployment: s.Deployment}, BatchSize: uint64(s.BatchSize)}
+		one := settings.Subscriber{Deployment: s.Deployment, BatchSize: uint64(s.BatchSize)}
 		table.Copy(&one.Group, s)
 		subscribers[at.groupKey] = append(subscribers[at.groupKey], one)
 		g.retiring = g.retiring && s.Retiring && at.deployment != ""

@@ -502,7 +502,7 @@ func TestChangeLosesNothing(t *testing.T) {
 				return
 			default:
 			}
-			w.RetryAfterSeconds = n64(i)
+			w.RetryAfterSeconds = new(i)
 			if _, err := r.CreateSubscription(t.Context(), w, false); err != nil {
 				t.Error(err)
 			}

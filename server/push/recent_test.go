@@ -12,7 +12,7 @@ func TestRecentErrors(t *testing.T) {
 	if r.document() != nil {
 		t.Error("an endpoint without errors lists some")
 	}
-	for _, reason := range strings.Fields("a b a c d e f a") {
+	for reason := range strings.FieldsSeq("a b a c d e f a") {
 		r.note(reason, time.Now())
 	}
 	got := ""

@@ -245,8 +245,8 @@ func TestOpenAPI(t *testing.T) {
 	} {
 		have := doc.Components.Schemas[name].Properties
 		typ := reflect.TypeOf(v)
-		for i := range typ.NumField() {
-			member, _, _ := strings.Cut(typ.Field(i).Tag.Get("json"), ",")
+		for field := range typ.Fields() {
+			member, _, _ := strings.Cut(field.Tag.Get("json"), ",")
 			if _, ok := have[member]; !ok && (name != "Subscription" || member != "-" && settings.Subscriptions().Find(member) == nil) {
 				t.Errorf("%s lacks %s", name, member)
 			}
@@ -660,7 +660,7 @@ func TestBoundOfOneDeployment(t *testing.T) {
 			t.Fatal(err)
 		}
 		f := &runner{sub: sub.target(), ep: newEndpoint(sub.target(), &d.pool), http: &requester{client: &http.Client{Transport: silence{}}, url: new(url.URL)}}
-		d.backend = backlog{granted: granted{left: func() time.Duration { return stallCheckLead }}, during: new(sync.Once), do: func() {
+		d.backend = backlog{left: func() time.Duration { return stallCheckLead }, during: new(sync.Once), do: func() {
 			for range requestsFree { // other topics take all places, and one of their requests opens the breaker
 				f.ep.enter(false)
 			}

@@ -154,7 +154,7 @@ func testImageWithTokens(t *testing.T) {
 
 func testCompose(t *testing.T) {
 	const compose = "docker-compose -f deploy/docker/compose.yaml "
-	for _, service := range strings.Fields(command(t, compose+"config --images")) {
+	for service := range strings.FieldsSeq(command(t, compose+"config --images")) {
 		command(t, docker+"tag", image, service)
 	}
 	command(t, compose+"up --no-build --wait")

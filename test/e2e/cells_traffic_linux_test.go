@@ -95,7 +95,7 @@ func (tr *traffic) attempt(node int, kind string) history.Publish {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
 	tr.attempts++
-	return history.Publish{Interval: history.Interval{Start: tr.Recorder.Now()}, Key: fmt.Sprint(kind, "/", tr.attempts), Via: tr.nodes[node].ID}
+	return history.Publish{Start: tr.Recorder.Now(), Key: fmt.Sprint(kind, "/", tr.attempts), Via: tr.nodes[node].ID}
 }
 
 // send publishes one message without an idempotency key.
@@ -164,7 +164,7 @@ func (tr *traffic) newestKeys(n int) (keys []int) {
 // receive can still succeed with the messages of a third, so the client cannot know why a delivery count was skipped.
 func (tr *traffic) excuseLostLeases(from history.Moment) {
 	for _, group := range slices.Repeat(tr.groups, 3) {
-		tr.Recorder.Receive(history.Receive{Interval: history.Interval{Start: from}, Group: group, Outcome: harness.Unknown, What: "fault"}, nil)
+		tr.Recorder.Receive(history.Receive{Start: from, Group: group, Outcome: harness.Unknown, What: "fault"}, nil)
 	}
 }
 

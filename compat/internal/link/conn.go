@@ -146,7 +146,7 @@ func (l *Conn) Tag() *proto.Tag {
 	}
 	if l.owed {
 		l.owed = false
-		return &proto.Tag{Sender: l.sender, Span: proto.Span{Number: l.number, Count: 1}, Mode: proto.TagRecall}
+		return &proto.Tag{Sender: l.sender, Number: l.number, Count: 1, Mode: proto.TagRecall}
 	}
 	return l.TagBatch(l.number, 1, Single)
 }
@@ -156,7 +156,7 @@ func (l *Conn) TagWait() *proto.Tag {
 	if l == nil {
 		return nil
 	}
-	return &proto.Tag{Sender: l.sender, Span: proto.Span{Number: l.number, Count: 1}}
+	return &proto.Tag{Sender: l.sender, Number: l.number, Count: 1}
 }
 
 // TagMerged returns the tag for the writes since BeginMerge.
@@ -188,5 +188,5 @@ func Follow(t *proto.Tag, mode proto.TagMode) *proto.Tag {
 	if t == nil {
 		return nil
 	}
-	return &proto.Tag{Sender: t.Sender, Span: proto.Span{Number: t.Number, Count: 1}, Mode: mode}
+	return &proto.Tag{Sender: t.Sender, Number: t.Number, Count: 1, Mode: mode}
 }

@@ -243,7 +243,7 @@ func (t *Transaction) Stores() bool { return t.stores }
 
 // Add ends the current request, whose result the commit will record.
 func (t *Transaction) Add(intake proto.IntakeID, number uint64, tag *proto.Tag, res *proto.Result) {
-	r := transactionRequest{RequestID: proto.RequestID{Intake: intake, Number: number}, tag: tag}
+	r := transactionRequest{Intake: intake, Number: number, tag: tag}
 	r.Upload = t.upload
 	switch {
 	case res.HasContents():

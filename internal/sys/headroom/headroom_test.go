@@ -59,7 +59,7 @@ func TestGarbageCausesNoRefusal(t *testing.T) {
 		ask, collections int64
 		fits             bool
 	}{{30, 0, true}, {300, 1, true}, {350, 1, false}, {500, 0, false}} {
-		h := &heap{reading: reading{used: 400 * mib}, reachable: 100 * mib}
+		h := &heap{used: 400 * mib, reachable: 100 * mib}
 		if fits := h.guard(t, 0).makeRoom(c.ask * mib); fits != c.fits || h.collections != c.collections {
 			t.Errorf("%+v: %t after %d collections", c, fits, h.collections)
 		}
@@ -203,7 +203,7 @@ func TestReadSeesAnAllocation(t *testing.T) {
 }
 
 func TestClaimGoesBeforeRequests(t *testing.T) {
-	h := &heap{reading: reading{used: 300 * mib}}
+	h := &heap{used: 300 * mib}
 	h.guard(t, 0).collect = func() {}
 	var write, request Grant
 	done := make(chan struct{})

@@ -53,8 +53,8 @@ func serve(p paths) error {
 		root.AddChild(filepath.Base(p.device()), root.NewPersistentInode(ctx, d, fs.StableAttr{}), false)
 	}
 	_, err = fs.Mount(p.fuse(), root, &fs.Options{AttrTimeout: &forever, OnAdd: addDevice,
-		MountOptions: fuse.MountOptions{Name: "cloudvolume", DirectMountStrict: true, MaxWrite: 1 << 20, MaxBackground: 256,
-			DisableXAttrs: true, DisableSplice: true, ExtraCapabilities: fuse.CAP_ASYNC_DIO}})
+		Name: "cloudvolume", DirectMountStrict: true, MaxWrite: 1 << 20, MaxBackground: 256,
+		DisableXAttrs: true, DisableSplice: true, ExtraCapabilities: fuse.CAP_ASYNC_DIO})
 	if err != nil {
 		return err
 	}

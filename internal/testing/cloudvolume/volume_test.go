@@ -43,7 +43,7 @@ func TestSyncWaitsForTheVolume(t *testing.T) {
 	}
 	const latency = 50 * time.Millisecond
 	dir := t.TempDir()
-	v, err := Mount(t.Context(), filepath.Join(dir, "v"), Options{Size: 64 << 20, Limits: Limits{Latency: latency}})
+	v, err := Mount(t.Context(), filepath.Join(dir, "v"), Options{Size: 64 << 20, Latency: latency})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -123,7 +123,7 @@ func TestStaleCandidateIsRefused(t *testing.T) {
 		_, from := hraft.NewInmemTransportWithTimeout("h2:1", patience)
 		from.Connect("h1:1", trans)
 		defer func() { _ = from.Close() }()
-		req := &hraft.RequestVoteRequest{RPCHeader: hraft.RPCHeader{ProtocolVersion: 3, ID: []byte("n2.x"), Addr: candidate},
+		req := &hraft.RequestVoteRequest{ProtocolVersion: 3, ID: []byte("n2.x"), Addr: candidate,
 			Term: term, LastLogIndex: lastIndex, LastLogTerm: lastTerm}
 		var resp hraft.RequestVoteResponse
 		if err := from.RequestVote("n1.x", "h1:1", req, &resp); err != nil {

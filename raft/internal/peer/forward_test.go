@@ -67,8 +67,7 @@ func TestForwardCancel(t *testing.T) {
 		return nil, ctx.Err()
 	}, func(o *Options) { o.ForwardConns = 1 }))
 	ctx1, cancel1 := context.WithCancel(context.Background())
-	ctx2, cancel2 := context.WithCancel(context.Background())
-	defer cancel2()
+	ctx2 := t.Context()
 	results := make(chan error, 2)
 	for name, ctx := range map[string]context.Context{"first": ctx1, "second": ctx2} {
 		go func() {

@@ -84,8 +84,7 @@ func TestFrameOversizeAllocatesNothing(t *testing.T) {
 		r.Reset(bytes.NewReader(h))
 		_, err := readFrame(r, bodyMax)
 		runtime.ReadMemStats(&after)
-		var bad *FrameError
-		if !errors.As(err, &bad) {
+		if _, ok := errors.AsType[*FrameError](err); !ok {
 			t.Errorf("length %d: %v", length, err)
 		}
 		if grown := after.TotalAlloc - before.TotalAlloc; grown > 1<<20 {
@@ -105,8 +104,7 @@ func TestFrameOfTLS(t *testing.T) {
 
 func TestFrameTooLargeToSend(t *testing.T) {
 	_, _, err := appendFrame(nil, KindUser, 0, 0, 0, [][]byte{make([]byte, bodyMax), {1}})
-	var bad *FrameError
-	if !errors.As(err, &bad) {
+	if _, ok := errors.AsType[*FrameError](err); !ok {
 		t.Errorf("got %v", err)
 	}
 	vec, n, err := appendFrame(nil, KindUser, 0, 0, 0, [][]byte{make([]byte, bodyMax)})

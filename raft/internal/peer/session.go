@@ -189,9 +189,7 @@ func (s *Session) forward(r *Request) {
 		s.end(&FrameError{Reason: fmt.Sprintf("request %d was sent twice", r.Number)})
 		return
 	}
-	m.wg.Add(1)
-	go func() {
-		defer m.wg.Done()
+	m.wg.Go(func() {
 		reply, err := m.o.Forward(ctx, s.remote, r.Kind, r.Body)
 		s.mu.Lock()
 		delete(s.mu.forwarded, r.Number)
@@ -202,7 +200,7 @@ func (s *Session) forward(r *Request) {
 			return
 		}
 		r.Reply(reply)
-	}()
+	})
 }
 
 // abandon cancels the context of a forwarded request that its sender has cancelled.

@@ -87,7 +87,7 @@ func (o *outcomes) of(number uint64) (command.Outcome, bool) {
 }
 
 func publishOp(number uint64, size int, to command.Origin) *command.Op {
-	o := &command.Op{Session: 1, Number: number, Lowest: 1, Request: command.Request{Bytes: publishCommand("t", string(make([]byte, size)))}, From: to}
+	o := &command.Op{Session: 1, Number: number, Lowest: 1, Bytes: publishCommand("t", string(make([]byte, size))), From: to}
 	if err := o.Inspect(); err != nil {
 		panic(err)
 	}
@@ -260,7 +260,7 @@ func TestBatcherLingersForConsumers(t *testing.T) {
 	consume := func(cmd proto.Command, n int) {
 		for range n {
 			c.number++
-			o := &command.Op{Session: 1, Number: c.number, Lowest: 1, Request: command.Request{Bytes: cmd.AppendTo(nil)}, From: &c.out}
+			o := &command.Op{Session: 1, Number: c.number, Lowest: 1, Bytes: cmd.AppendTo(nil), From: &c.out}
 			if err := o.Inspect(); err != nil {
 				t.Fatal(err)
 			}
@@ -308,7 +308,7 @@ func TestBatcherDoesNotLingerForWokenPolls(t *testing.T) {
 	for i := range lingerConsumersMin {
 		c.number++
 		cmd := proto.Receive{Topic: "t", Group: fmt.Sprint("g", i), Max: 1, Visibility: time.Minute}
-		o := &command.Op{Session: 1, Number: c.number, Lowest: 1, Request: command.Request{Bytes: cmd.AppendTo(nil)}, From: &c.out}
+		o := &command.Op{Session: 1, Number: c.number, Lowest: 1, Bytes: cmd.AppendTo(nil), From: &c.out}
 		o.WaitUntil = time.Now().Add(time.Hour)
 		if err := o.Inspect(); err != nil {
 			t.Fatal(err)
@@ -333,7 +333,7 @@ func TestBatcherParts(t *testing.T) {
 	var out outcomes
 	part := func(number uint64) {
 		cmd := proto.UploadPart{Upload: 1, Number: uint32(number), Data: make([]byte, limits.PartBytes)}
-		o := &command.Op{Session: 1, Number: number, Lowest: 1, Request: command.Request{Bytes: cmd.AppendTo(nil)}, From: &out}
+		o := &command.Op{Session: 1, Number: number, Lowest: 1, Bytes: cmd.AppendTo(nil), From: &out}
 		if err := o.Inspect(); err != nil {
 			t.Fatal(err)
 		}
@@ -395,7 +395,7 @@ func TestBatcherPartsRest(t *testing.T) {
 	rest(time.Now().Add(time.Hour))
 	c.setMode(Open)
 	cmd := proto.UploadPart{Upload: 1, Data: make([]byte, limits.PartBytes)}
-	part := &command.Op{Session: 1, Number: 1, Lowest: 1, Request: command.Request{Bytes: cmd.AppendTo(nil)}, From: &out}
+	part := &command.Op{Session: 1, Number: 1, Lowest: 1, Bytes: cmd.AppendTo(nil), From: &out}
 	if err := part.Inspect(); err != nil {
 		t.Fatal(err)
 	}

@@ -16,10 +16,10 @@ import (
 func TestForwardedCommandRoundTrip(t *testing.T) {
 	now := time.Now()
 	for _, o := range []*command.Op{
-		{Session: 7, Number: 9, Lowest: 3, Request: command.Request{Bytes: publishCommand("t", "x", "y"), Require: AllZones}},
-		{Session: 1 << 60, Number: 1 << 50, Lowest: 1, Request: command.Request{Bytes: receiveCommand("t", "g", 10), Since: now.Add(-3 * time.Second)}, Repeat: true, WaitUntil: now.Add(time.Second)},
-		{Session: 7, Number: 10, Lowest: 3, Request: command.Request{Bytes: publishCommand("t", "x"), Require: InSyncZones}},
-		{Request: command.Request{Bytes: (&proto.OpenIntake{Node: "n1.x", Nonce: 5}).AppendTo(nil), Require: Majority}},
+		{Session: 7, Number: 9, Lowest: 3, Bytes: publishCommand("t", "x", "y"), Require: AllZones},
+		{Session: 1 << 60, Number: 1 << 50, Lowest: 1, Bytes: receiveCommand("t", "g", 10), Since: now.Add(-3 * time.Second), Repeat: true, WaitUntil: now.Add(time.Second)},
+		{Session: 7, Number: 10, Lowest: 3, Bytes: publishCommand("t", "x"), Require: InSyncZones},
+		{Bytes: (&proto.OpenIntake{Node: "n1.x", Nonce: 5}).AppendTo(nil), Require: Majority},
 	} {
 		if err := o.Inspect(); err != nil {
 			t.Fatal(err)
@@ -39,7 +39,7 @@ func TestForwardedCommandRoundTrip(t *testing.T) {
 // What a publish requires, as releases before InSyncZones wrote it and read it.
 func TestRequirementOnTheWire(t *testing.T) {
 	for require, want := range map[Require]byte{Default: 0, Majority: 1, AllZones: 2, InSyncZones: 0 | 32} {
-		o := &command.Op{Request: command.Request{Bytes: publishCommand("t", "x"), Require: require}}
+		o := &command.Op{Bytes: publishCommand("t", "x"), Require: require}
 		if got := appendCommand(nil, o, time.Now())[1]; got != want {
 			t.Errorf("requirement %d: flags %d, want %d", require, got, want)
 		}
@@ -88,7 +88,7 @@ func TestOutcomeTooLarge(t *testing.T) {
 
 func FuzzForwardedCommand(f *testing.F) {
 	now := time.Now()
-	o := &command.Op{Session: 7, Number: 9, Lowest: 3, Request: command.Request{Bytes: publishCommand("t", "x")}}
+	o := &command.Op{Session: 7, Number: 9, Lowest: 3, Bytes: publishCommand("t", "x")}
 	f.Add(append(appendCommand(nil, o, now), o.Bytes...))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		o, err := decodeForwarded(b, now)

@@ -203,7 +203,7 @@ func TestWithdrawnOnTheWay(t *testing.T) {
 // What a newer release forwards to a leader that does not know it is not proposed.
 func TestUnknownForwardedCommand(t *testing.T) {
 	g := newGroup(t)
-	if out := g.bring(g.remote, &command.Op{Request: command.Request{Bytes: []byte{0, 0}}}); out.Kind != command.Refused || out.Err.Code != errs.Unsupported {
+	if out := g.bring(g.remote, &command.Op{Bytes: []byte{0, 0}}); out.Kind != command.Refused || out.Err.Code != errs.Unsupported {
 		t.Fatalf("outcome %+v", out)
 	}
 }

@@ -297,7 +297,7 @@ func (c refusing) publish(number, after, floor uint64) {
 // ack brings a command that is not refused.
 func (c refusing) ack(number, after, floor uint64, size int) {
 	c.enqueue(&command.Op{Session: 1, Number: number, Lowest: 1, Ordered: true, After: after, Floor: floor,
-		Request: command.Request{Bytes: make([]byte, size), Kind: proto.CmdStreamAck}, From: &c.out})
+		Bytes: make([]byte, size), Kind: proto.CmdStreamAck, From: &c.out})
 }
 
 // proposes makes the next entry and compares the numbers of its ops.

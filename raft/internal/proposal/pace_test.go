@@ -36,7 +36,7 @@ func TestBatcherOnSlowDisk(t *testing.T) {
 }
 
 func TestEntrySizeIsBounded(t *testing.T) {
-	other := &command.Op{Request: command.Request{Bytes: make([]byte, 100<<10)}}
+	other := &command.Op{Bytes: make([]byte, 100<<10)}
 	many := publishOp(1, 100<<10, nil)
 	many.Messages = 1000
 	for name, c := range map[string]struct {

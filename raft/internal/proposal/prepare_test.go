@@ -71,7 +71,7 @@ func TestGroupsTakeTurnsAtPreparation(t *testing.T) {
 	steps := map[string]bool{}
 	for range 3 {
 		for _, group := range "aaaabaac" {
-			p.hold(&command.Op{Request: command.Request{Kind: proto.CmdReceive, Bytes: []byte{byte(group)}}})
+			p.hold(&command.Op{Kind: proto.CmdReceive, Bytes: []byte{byte(group)}})
 		}
 		steps[string(p.endEntry().Bytes)] = true
 	}

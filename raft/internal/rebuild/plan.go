@@ -54,7 +54,7 @@ type Plan struct {
 
 // Diagnose returns the plan that repairs the damage that err reports, or nil for any other error, such as a failed write.
 func Diagnose(d *datadir.Dir, err error) *Plan {
-	p := &Plan{Repair: repairlog.Repair{Kind: repairlog.Store, File: d.Join(datadir.StoreDirName)}}
+	p := &Plan{Kind: repairlog.Store, File: d.Join(datadir.StoreDirName)}
 	if c, ok := errors.AsType[*wal.CorruptionError](err); ok {
 		bare := *c
 		bare.Remedy = ""

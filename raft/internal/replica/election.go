@@ -132,7 +132,7 @@ func (r *Replica) poll(voters []proto.NodeID) (states []voterState) {
 
 // campaign makes this follower start an election now, as in a leadership transfer.
 func (r *Replica) campaign() {
-	r.trans.Load().Deliver(&hraft.TimeoutNowRequest{RPCHeader: hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax}})
+	r.trans.Load().Deliver(&hraft.TimeoutNowRequest{ProtocolVersion: hraft.ProtocolVersionMax})
 }
 
 // stepElections adapts the election timeout to slow disks, because a vote that arrives after the candidate has started a new term is

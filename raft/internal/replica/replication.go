@@ -53,6 +53,6 @@ func (r *Replica) watchReplication() {
 
 // askToCampaign sends a voter TimeoutNow, which starts an election that the others take part in even though they have a leader.
 func (r *Replica) askToCampaign(id proto.NodeID) error {
-	ask := &hraft.TimeoutNowRequest{RPCHeader: hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax}}
+	ask := &hraft.TimeoutNowRequest{ProtocolVersion: hraft.ProtocolVersionMax}
 	return r.trans.Load().TimeoutNow(hraft.ServerID(id), "", ask, new(hraft.TimeoutNowResponse))
 }

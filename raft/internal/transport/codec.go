@@ -305,7 +305,7 @@ func encodeAppendResponse(r *hraft.AppendEntriesResponse) []byte {
 
 func decodeAppendResponse(from peer.ID, body []byte) (hraft.AppendEntriesResponse, error) {
 	d := decoder{b: body}
-	r := hraft.AppendEntriesResponse{RPCHeader: hraft.RPCHeader{ID: []byte(from)}, Term: d.u64(), LastLog: d.u64()}
+	r := hraft.AppendEntriesResponse{ID: []byte(from), Term: d.u64(), LastLog: d.u64()}
 	flags := d.u8()
 	r.Success = flags&flagSuccess != 0
 	r.NoRetryBackoff = flags&flagNoBackoff != 0

@@ -218,7 +218,7 @@ func TestPipelineKeepsOrder(t *testing.T) {
 	p := leader.open(t, follower)
 	sent := make(chan error, 1)
 	go func() {
-		for i := uint64(0); i < count; i++ {
+		for i := range uint64(count) {
 			if i%100 == 50 {
 				leader.net.set(true)
 				leader.net.set(false)

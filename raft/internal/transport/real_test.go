@@ -244,7 +244,7 @@ func TestRestartWithoutSnapshot(t *testing.T) {
 // meanwhile, as happens on a busy machine, leaves it to the next one. It returns the leader, the entry, and what the last attempt took.
 func (w *world) commit(t *testing.T, command string, all bool) (*life, uint64, time.Duration) {
 	t.Helper()
-	r := &run{plan: plan{all: all}, w: w}
+	r := &run{all: all, w: w}
 	ctx := patient(t)
 	for attempt := 0; ; attempt++ {
 		leader, err := w.awaitLeader(ctx)

@@ -15,7 +15,7 @@ import (
 // elect has a node campaign. It wins if it can: where raft's time-outs are long, nobody else does.
 func (l *life) elect(t *testing.T) {
 	t.Helper()
-	ask := &hraft.TimeoutNowRequest{RPCHeader: hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax}}
+	ask := &hraft.TimeoutNowRequest{ProtocolVersion: hraft.ProtocolVersionMax}
 	l.trans.Load().consumer <- hraft.RPC{Command: ask, RespChan: make(chan hraft.RPCResponse, 1)}
 	l.awaitState(t, hraft.Leader)
 }

@@ -164,11 +164,9 @@ func (r *run) birth(i int, bootstrap *hraft.Configuration) {
 
 // bury removes what is left of a life, beside the run.
 func (r *run) bury(l *life) {
-	r.graveyard.Add(1)
-	go func() {
-		defer r.graveyard.Done()
+	r.graveyard.Go(func() {
 		l.stop()
-	}()
+	})
 }
 
 // publish is one publisher: it sends message after message to whoever leads, one at a time.

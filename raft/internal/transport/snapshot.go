@@ -115,7 +115,7 @@ func (t *Transport) InstallSnapshot(id hraft.ServerID, _ hraft.ServerAddress, ar
 			return err
 		}
 	}
-	*resp = hraft.InstallSnapshotResponse{RPCHeader: hraft.RPCHeader{ID: []byte(id)}, Term: term, Success: success}
+	*resp = hraft.InstallSnapshotResponse{ID: []byte(id), Term: term, Success: success}
 	return nil
 }
 

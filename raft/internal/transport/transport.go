@@ -387,7 +387,7 @@ func (t *Transport) RequestVote(id hraft.ServerID, _ hraft.ServerAddress, args *
 	if err != nil {
 		return err
 	}
-	*resp = hraft.RequestVoteResponse{RPCHeader: hraft.RPCHeader{ID: []byte(id)}, Term: term, Granted: granted}
+	*resp = hraft.RequestVoteResponse{ID: []byte(id), Term: term, Granted: granted}
 	return nil
 }
 
@@ -409,7 +409,7 @@ func (t *Transport) RequestPreVote(id hraft.ServerID, _ hraft.ServerAddress, arg
 	if err != nil {
 		return err
 	}
-	*resp = hraft.RequestPreVoteResponse{RPCHeader: hraft.RPCHeader{ID: []byte(id)}, Term: term, Granted: granted}
+	*resp = hraft.RequestPreVoteResponse{ID: []byte(id), Term: term, Granted: granted}
 	return nil
 }
 
@@ -419,6 +419,6 @@ func (t *Transport) TimeoutNow(id hraft.ServerID, _ hraft.ServerAddress, args *h
 	if err != nil {
 		return err
 	}
-	*resp = hraft.TimeoutNowResponse{RPCHeader: hraft.RPCHeader{ID: []byte(id)}}
+	*resp = hraft.TimeoutNowResponse{ID: []byte(id)}
 	return nil
 }

@@ -351,7 +351,7 @@ func (r *Router) QueryOpen(ctx context.Context, q proto.Query) (proto.Answer, er
 // failed alike, that is the result of the whole.
 func (x *publish) split() (raft.Reply, error) {
 	messages := x.command.(*proto.Publish).Messages
-	out := raft.Reply{Result: proto.Result{Codes: make([]errs.Code, len(messages))}}
+	out := raft.Reply{Codes: make([]errs.Code, len(messages))}
 	out.Published.IDs = make([]proto.MessageID, len(messages))
 	var firstErr error
 	fail := func(indexes []int, code errs.Code, err error) {
@@ -422,7 +422,7 @@ func (x *publish) split() (raft.Reply, error) {
 		pending = append(again, pending...)
 	}
 	if code := out.Codes[0]; code != errs.OK && !slices.ContainsFunc(out.Codes, func(c errs.Code) bool { return c != code }) {
-		return raft.Reply{Result: proto.Result{Code: code}}, firstErr
+		return raft.Reply{Code: code}, firstErr
 	}
 	return out, nil
 }

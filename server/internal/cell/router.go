@@ -227,7 +227,7 @@ func with(p raft.Proposal, c proto.Command) raft.Proposal {
 }
 
 func refused(code errs.Code) (raft.Reply, error) {
-	return raft.Reply{Result: proto.Result{Code: code}}, nil
+	return raft.Reply{Code: code}, nil
 }
 
 // documentCell returns the cell that a table is read from and written to.
@@ -269,5 +269,5 @@ func (r *Router) manage(ctx context.Context, p raft.Proposal, topic string) (raf
 	}
 	code, pending, err := r.control.Manage(ctx, topic, p.Command)
 	notePending(ctx, pending)
-	return raft.Reply{Result: proto.Result{Code: code}}, err
+	return raft.Reply{Code: code}, err
 }

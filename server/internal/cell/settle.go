@@ -24,7 +24,7 @@ func (r *Router) settle(ctx context.Context, p raft.Proposal) (raft.Reply, error
 	parts := partition(indexes, targets)
 	replies, failures := network.Each(parts, func(part part) (raft.Reply, error) {
 		if slices.Contains(r.net.View().Removed, part.cell) {
-			return raft.Reply{Result: proto.Result{Codes: slices.Repeat([]errs.Code{errs.MessageNotFound}, len(part.indexes))}}, nil
+			return raft.Reply{Codes: slices.Repeat([]errs.Code{errs.MessageNotFound}, len(part.indexes))}, nil
 		}
 		local := *command
 		local.Receipts = make([]proto.Receipt, len(part.indexes))
@@ -42,7 +42,7 @@ func (r *Router) settle(ctx context.Context, p raft.Proposal) (raft.Reply, error
 	if len(parts) == 1 {
 		return replies[0], failures[0]
 	}
-	out := raft.Reply{Result: proto.Result{Codes: make([]errs.Code, len(indexes))}}
+	out := raft.Reply{Codes: make([]errs.Code, len(indexes))}
 	for n, part := range parts {
 		out.Count += replies[n].Count
 		for k, i := range part.indexes {
@@ -75,7 +75,7 @@ func (r *Router) changeJobs(ctx context.Context, p raft.Proposal) (raft.Reply, e
 	parts := partition(indexes, targets)
 	replies, failures := network.Each(parts, func(part part) (raft.Reply, error) {
 		if slices.Contains(r.net.View().Removed, part.cell) {
-			return raft.Reply{Result: proto.Result{Codes: slices.Repeat([]errs.Code{errs.MessageNotFound}, len(part.indexes))}}, nil
+			return raft.Reply{Codes: slices.Repeat([]errs.Code{errs.MessageNotFound}, len(part.indexes))}, nil
 		}
 		local := *command
 		local.IDs = make([]proto.MessageID, len(part.indexes))
@@ -87,7 +87,7 @@ func (r *Router) changeJobs(ctx context.Context, p raft.Proposal) (raft.Reply, e
 	if len(parts) == 1 {
 		return replies[0], failures[0]
 	}
-	out := raft.Reply{Result: proto.Result{Codes: make([]errs.Code, len(indexes))}}
+	out := raft.Reply{Codes: make([]errs.Code, len(indexes))}
 	var failure error
 	changed := false
 	for n, part := range parts {
@@ -112,7 +112,7 @@ func (r *Router) changeParked(ctx context.Context, p raft.Proposal) (raft.Reply,
 	command := decode[*proto.Parked](p.Command)
 	first, from := route.Split(command.From)
 	cells := cellsFrom(r.net.View().Route(command.Topic), first)
-	out := raft.Reply{Result: proto.Result{Code: errs.GroupNotFound}}
+	out := raft.Reply{Code: errs.GroupNotFound}
 	if first != route.Root {
 		out.Code = errs.OK
 	}

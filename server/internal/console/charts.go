@@ -159,7 +159,7 @@ func (spec *chartSpec) render(h *historyResponse, width int, zone *time.Location
 	// The chart library draws only elements that have a colour, so set a dummy one. The SVG gets a CSS class name in its place.
 	ink := chartdraw.ColorBlack
 	class := func(name string) chartdraw.Style {
-		return chartdraw.Style{ClassName: name, StrokeColor: ink, StrokeWidth: 1, FontStyle: chartdraw.FontStyle{FontSize: 8.5}}
+		return chartdraw.Style{ClassName: name, StrokeColor: ink, StrokeWidth: 1, FontSize: 8.5}
 	}
 	var out chart
 	graph := chartdraw.Chart{

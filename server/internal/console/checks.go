@@ -27,11 +27,12 @@ const (
 // findings returns the results of the checks, worst first, or false while there are none for the present leader, members and cells.
 func (c *Console) findings() ([]finding.Finding, bool) {
 	status := c.node.Status()
-	topology := fmt.Sprint(status.Leader, status.Health, status.InSync, cellsStatusOf(c.outline()))
+	var topology strings.Builder
+	topology.WriteString(fmt.Sprint(status.Leader, status.Health, status.InSync, cellsStatusOf(c.outline())))
 	for _, n := range status.Nodes {
-		topology += fmt.Sprint(n.ID, n.Unreachable)
+		topology.WriteString(fmt.Sprint(n.ID, n.Unreachable))
 	}
-	return c.checks.latest(topology)
+	return c.checks.latest(topology.String())
 }
 
 // A linkedFinding has the address of the page that shows its subject.

@@ -267,10 +267,9 @@ func (t *tracker) figuresOf(s *proto.TopicStats, at time.Time, wall int64) topic
 	topic.PublishRate, _ = t.trends[trendKey{topic: s.Incarnation}].rates(mark{at: at, count: s.Published})
 	for i := range s.Groups {
 		info, g := &s.Groups[i], &topic.groups[i]
-		*g = groupFigures{name: info.Name, incarnation: info.Incarnation, paused: info.Settings.Paused, acked: info.Acknowledged, figures: figures{
+		*g = groupFigures{name: info.Name, incarnation: info.Incarnation, paused: info.Settings.Paused, acked: info.Acknowledged,
 			Ready: info.Ready, Inflight: uint64(info.Inflight), Retrying: uint64(info.Unsettled - info.Inflight), Dead: uint64(info.Parked), Lost: info.Lost.Total(),
-			Delayed: s.Delayed, PublishRate: topic.PublishRate, oldestAt: info.OldestAt, OldestSeconds: ageSeconds(info.OldestAt, wall),
-		}}
+			Delayed: s.Delayed, PublishRate: topic.PublishRate, oldestAt: info.OldestAt, OldestSeconds: ageSeconds(info.OldestAt, wall)}
 		g.losing = info.LostAt > 0 && wall-info.LostAt < losingFor.Milliseconds()
 		g.RateLimited, g.InitialDelaySeconds = info.RateLimited, info.Settings.InitialDelay.Seconds()
 		trend := t.trends[trendKey{s.Incarnation, info.Incarnation}]

@@ -158,7 +158,7 @@ func TestPending(t *testing.T) {
 		{wire.MissedSkip, "@hourly", "2030-01-01T05:00:59Z", "2030-01-01T05:00:00Z"},
 		{wire.MissedSkip, "@hourly", "2030-01-01T05:01:00Z", "2030-01-01T06:00:00Z"},
 	} {
-		r := record{definition: definition{Missed: c.missed}, Cursor: at(cursor)}
+		r := record{Missed: c.missed, Cursor: at(cursor)}
 		if got := formatUTC(r.pending(mustCalendar(t, c.cron, "UTC"), at(c.now))); got != c.want {
 			t.Errorf("%+v: got %s", c, got)
 		}

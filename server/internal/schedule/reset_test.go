@@ -12,7 +12,7 @@ func TestRewindRepeatsAndOmitsNoTick(t *testing.T) {
 	start := at(day + "00:00:30Z")
 	for _, missed := range []string{wire.MissedOnce, wire.MissedAll, wire.MissedSkip} {
 		for _, jump := range []time.Duration{5 * time.Minute, time.Hour, 24 * time.Hour} {
-			r := &record{definition: definition{Cron: "* * * * *", Timezone: "UTC", Missed: missed}, Cursor: start}
+			r := &record{Cron: "* * * * *", Timezone: "UTC", Missed: missed, Cursor: start}
 			published := map[int64]int{}
 			run := func(from, to time.Time) {
 				c, err := r.calendar()

@@ -329,10 +329,8 @@ func (s *Scheduler) serveList(c *server.Call) (int, any, error) {
 func describe(c *server.Call, r *record, leader status) wire.Schedule {
 	out := wire.Schedule{
 		Name: r.name, State: wire.ScheduleActive, Next: []string{}, CreatedAt: formatUTC(r.CreatedAt),
-		ScheduleSpec: wire.ScheduleSpec{
-			Topic: r.Topic, Cron: r.Cron, Timezone: r.Timezone, Missed: r.Missed, ContentType: r.ContentType, DeploymentID: r.DeploymentID,
-			RetentionSeconds: r.RetentionSeconds, Paused: &r.Paused, Source: r.Source,
-		},
+		Topic: r.Topic, Cron: r.Cron, Timezone: r.Timezone, Missed: r.Missed, ContentType: r.ContentType, DeploymentID: r.DeploymentID,
+		RetentionSeconds: r.RetentionSeconds, Paused: &r.Paused, Source: r.Source,
 	}
 	if c.Allows(server.Admin, r.Topic) == nil {
 		out.Body, out.Headers, out.MessageKey = new(string(r.Body)), r.Headers, r.MessageKey

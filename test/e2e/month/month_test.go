@@ -65,7 +65,7 @@ func startMonth(t *testing.T, name string) *month {
 	server := httptest.NewServer(s)
 	t.Cleanup(server.Close)
 	return &month{T: t, rand: harness.Rand(harness.Seed(t), name), shop: s, url: server.URL, dir: t.TempDir(), pinned: name != "unpinned",
-		model: model{handOver: name == "handOver", hosts: map[int]*release{}, seen: map[string]int{}}}
+		handOver: name == "handOver", hosts: map[int]*release{}, seen: map[string]int{}}
 }
 
 func (m *month) run() {

@@ -210,11 +210,9 @@ func TestHangUntilRelease(t *testing.T) {
 	var wg sync.WaitGroup
 	errs := make(chan error, 4)
 	for range 4 {
-		wg.Add(1)
-		go func() {
-			defer wg.Done()
+		wg.Go(func() {
 			errs <- f.Sync()
-		}()
+		})
 	}
 	select {
 	case err := <-errs:

@@ -27,7 +27,7 @@ func TestBandsJoinCloseIntervals(t *testing.T) {
 func TestDurabilityPageConcludesOnlyWhatWasChecked(t *testing.T) {
 	r := &bench.DurabilityReport{
 		Machine: bench.Machine{Storage: new(bench.Storage)}, Balance: bench.Balance{Acknowledged: 9}, Equal: true,
-		Zones: []bench.ZoneBalance{{Node: "n1", Balance: bench.Balance{Lost: 2}}},
+		Zones: []bench.ZoneBalance{{Node: "n1", Lost: 2}},
 	}
 	for want, failure := range map[string]error{"lost 2 of 9": nil, "unknown whether writes were lost: no leader": errors.New("no leader")} {
 		var html strings.Builder

@@ -131,7 +131,7 @@ func TestBridgeSides(t *testing.T) {
 		{endpointOptions{Options: iam, from: "rediss://cache:6379", to: "node:6379"}, "rediss://cache:6379  single true", "redis://node:6379  auto false"},
 		{endpointOptions{Options: iam, from: "node:6379", to: "rediss://cache:6379"}, "redis://node:6379  auto false", "rediss://cache:6379  single true"},
 		{endpointOptions{Options: iam, from: "rediss://node:6379", to: "rediss://cache:6379", upstreamSide: "to"}, "rediss://node:6379  auto false", "rediss://cache:6379  single true"},
-		{endpointOptions{Options: upstream.Options{Mode: "auto"}, from: "rediss://app@cache:6379", to: "a:1,b:2", fromPassword: secret, toPassword: secret},
+		{endpointOptions{Mode: "auto", from: "rediss://app@cache:6379", to: "a:1,b:2", fromPassword: secret, toPassword: secret},
 			"rediss://app@cache:6379 p@ss/word auto false", "redis://a:1,b:2 p@ss/word auto false"},
 	} {
 		if err := c.o.sides(t.Context()); err != nil {

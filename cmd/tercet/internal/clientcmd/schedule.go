@@ -145,11 +145,12 @@ func (a *app) printNextTimes(s *wire.Schedule, outcome string) error {
 	if s.Change != "" && s.State == wire.SchedulePaused {
 		outcome += " (paused)"
 	}
-	text := s.Name + " " + outcome + "\n"
+	var text strings.Builder
+	text.WriteString(s.Name + " " + outcome + "\n")
 	for _, at := range s.Next {
-		text += "next " + withWeekday(at) + "\n"
+		text.WriteString("next " + withWeekday(at) + "\n")
 	}
-	return a.Printf(s, "%s", text)
+	return a.Printf(s, "%s", text.String())
 }
 
 // withWeekday appends the day of the week to an RFC 3339 time.

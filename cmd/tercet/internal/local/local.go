@@ -304,8 +304,8 @@ func (c *Cluster) exited(i int, p *launch.Process, last string) {
 	n := c.Nodes[i]
 	state, _ := p.Wait()
 	reason := state.String()
-	if strings.HasPrefix(last, "tercet: ") {
-		reason += ": " + strings.TrimPrefix(last, "tercet: ")
+	if after, ok := strings.CutPrefix(last, "tercet: "); ok {
+		reason += ": " + after
 	}
 	// Exit codes 2 (usage) and 4 (precondition), and any failure before the cluster has formed, will recur after a restart. If the
 	// other two nodes run, keep them up: they serve the data and the commands that readmit this node. Before the cluster has

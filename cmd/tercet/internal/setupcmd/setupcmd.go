@@ -5,6 +5,7 @@ package setupcmd
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -50,11 +51,11 @@ func (o *ownCertificates) open(path string) (*clusterdir.Dir, error) {
 // printBundles prints the commands that install the nodes' bundles, and then the text next.
 func (a *app) printBundles(d *clusterdir.Dir, nodes bundle.Nodes, next string) error {
 	var list []map[string]string
-	var commands string
+	var commands strings.Builder
 	for _, n := range nodes {
 		file := d.Path(clusterdir.BundleFile(n))
 		list = append(list, map[string]string{"node": n.ID, "host": n.Host, "file": file})
-		commands += fmt.Sprintf("  %s < %s\n", shell.Line("ssh", n.Host, "sudo", "tercet", "setup"), shell.Word(file))
+		commands.WriteString(fmt.Sprintf("  %s < %s\n", shell.Line("ssh", n.Host, "sudo", "tercet", "setup"), shell.Word(file)))
 	}
 	out := map[string]any{"bundles": list}
 	if d.State() == clusterdir.Restoring {
@@ -63,7 +64,7 @@ func (a *app) printBundles(d *clusterdir.Dir, nodes bundle.Nodes, next string) e
 			out["backup"] = d.Restore.Backup
 		}
 	}
-	return a.Printf(out, "Next, run:\n\n%s%s\n", commands, next)
+	return a.Printf(out, "Next, run:\n\n%s%s\n", commands.String(), next)
 }
 
 func finishLine(d *clusterdir.Dir) string {

@@ -11,7 +11,6 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/internal/conn/memory"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/raft"
 )
@@ -36,7 +35,7 @@ func TestRepliesLeaveInCommandOrderAndReturnTheirMemory(t *testing.T) {
 		t.Error("a reply that waits for its turn takes no memory")
 	}
 	for i, s := range []*Slot{q.Enqueue(render.Count, 1), skipped, first} {
-		s.Complete(raft.Reply{Result: proto.Result{Count: int64(3 - i)}}, nil)
+		s.Complete(raft.Reply{Count: int64(3 - i)}, nil)
 	}
 	q.Finish("")
 	q.EndReading()

@@ -42,7 +42,7 @@ type scope struct {
 
 func rewrite(chunk []ast.Stmt) ([]ast.Stmt, *usage) {
 	main := &ast.FunctionExpr{ParList: &ast.ParList{}, Stmts: chunk}
-	r := rewriter{usage: usage{unstable: map[string]bool{}, upvalues: map[*ast.FunctionExpr]map[string]bool{}}}
+	r := rewriter{unstable: map[string]bool{}, upvalues: map[*ast.FunctionExpr]map[string]bool{}}
 	r.function(main)
 	return main.Stmts, &r.usage
 }

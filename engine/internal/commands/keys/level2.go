@@ -212,7 +212,7 @@ func (level2) answer(sh *shard.Shard, q *proto.Query, now int64, out *proto.Stre
 		return ks.ScanKeys(s, now, out)
 	case proto.QueryRandomKey:
 		keys, _ := ks.SortedNames(true, &out.Work)
-		for n := 0; n < len(keys); n++ {
+		for n := range keys {
 			k := keys[(s.Cursor+uint64(n))%uint64(len(keys))]
 			if info := ks.KeyInfo(k.Name, now); info.Type != proto.KeyNone {
 				out.Keys = append(out.Keys, info)

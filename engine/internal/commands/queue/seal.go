@@ -52,7 +52,7 @@ func (q sealRequest) run(sh *shard.Shard, now int64) (_ *sealResult, err error) 
 		return &sealResult{seal.State{Rates: new(g.Rates(now))}}, nil
 	}
 	s, _ := sh.Documents.Seal([]byte(q.topic))
-	r := &sealResult{State: seal.State{Epoch: s.Epoch, Now: now, Held: make([]bool, len(q.Keys))}}
+	r := &sealResult{Epoch: s.Epoch, Now: now, Held: make([]bool, len(q.Keys))}
 	t := sh.Topics.ByName[q.topic]
 	if t == nil {
 		return r, nil

@@ -102,7 +102,7 @@ type Group struct {
 
 // New returns an empty group at the start of t, with the unique number inc. Set.add registers it.
 func New(t *topic.Topic, name string, inc uint64) *Group {
-	return &Group{Topic: t, Name: name, Inc: inc, Chunks: make(map[uint64]*Chunk), shift: store.ChunkShift, pool: &slotPool{}, pager: &pager{}, shard: &shardLimit{}, level: new(uint32), scheduledDue: order.Never, reportedDue: order.Never, streamGroup: streamGroup{entriesRead: -1}}
+	return &Group{Topic: t, Name: name, Inc: inc, Chunks: make(map[uint64]*Chunk), shift: store.ChunkShift, pool: &slotPool{}, pager: &pager{}, shard: &shardLimit{}, level: new(uint32), scheduledDue: order.Never, reportedDue: order.Never, entriesRead: -1}
 }
 
 // chunk returns the chunk of unacknowledged messages that covers an offset, or nil. The chunk's messages may be paged out.

@@ -99,7 +99,7 @@ func (s *segment) next(id queueID, from queuedMessage) queuedMessage {
 
 // queues visits the first posting of each of a key's queues, until visit returns false.
 func (s *segment) queues(key uint64, visit func(posting) bool) {
-	p, _, ok := s.messages.Ceiling(posting{queueID: queueID{key: key}})
+	p, _, ok := s.messages.Ceiling(posting{key: key})
 	for ok && p.key == key && visit(p) && s.mixed {
 		p, _, ok = s.messages.After(posting{p.queueID, none})
 	}

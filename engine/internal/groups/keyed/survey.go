@@ -41,7 +41,7 @@ type keyReader struct {
 // refill reads the next batch. It ends with noKey at the end of the segment.
 func (r *keyReader) refill(floor queuedMessage) {
 	runs, left := r.batch[:0], scanBatch
-	r.messages.Scan(posting{queueID: queueID{key: r.from}}, func(p posting, _ struct{}) bool {
+	r.messages.Scan(posting{key: r.from}, func(p posting, _ struct{}) bool {
 		if len(runs) == 0 || runs[len(runs)-1].key != p.key {
 			runs = append(runs, keyRun{key: p.key})
 		}

@@ -141,5 +141,5 @@ func (f OriginFunc) Finish(o *Op, out Outcome) { f(o, out) }
 
 // OwnOp returns the queue item for one of the leader's own commands. Its outcome is discarded.
 func OwnOp(cmd []byte) *Op {
-	return &Op{Request: Request{Bytes: cmd, Kind: proto.Kind(cmd[0]), Require: Majority}, From: OriginFunc(func(*Op, Outcome) {})}
+	return &Op{Bytes: cmd, Kind: proto.Kind(cmd[0]), Require: Majority, From: OriginFunc(func(*Op, Outcome) {})}
 }

@@ -294,8 +294,8 @@ func (l *Polls) TakeForPublish(topic string, messages, budget int, woken []*comm
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	queues := l.topics[topic]
-	for i := len(queues) - 1; i >= 0; i-- { // backwards, because takeLocked may remove the queue
-		w := queues[i]
+	for _, w := range slices.Backward(queues) { // backwards, because takeLocked may remove the queue
+
 		served := 0
 		woken = l.takeLocked(w, woken, func(o *command.Op) (v verdict) {
 			if served >= messages || len(o.Bytes) > budget {

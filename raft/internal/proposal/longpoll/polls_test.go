@@ -128,7 +128,7 @@ func TestPollsAsksForEachBound(t *testing.T) {
 		&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second},
 		&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second, MaxConcurrency: 3},
 	} {
-		o := &command.Op{Request: command.Request{Bytes: cmd.AppendTo(nil), Since: time.Unix(int64(i), 0)}, WaitUntil: time.Now().Add(time.Hour)}
+		o := &command.Op{Bytes: cmd.AppendTo(nil), Since: time.Unix(int64(i), 0), WaitUntil: time.Now().Add(time.Hour)}
 		if err := o.Inspect(); err != nil {
 			t.Fatal(err)
 		}
@@ -160,7 +160,7 @@ func TestSettleTakesOnePollThatWaitsAtALimit(t *testing.T) {
 	l.Open()
 	add := func(group string, node proto.NodeID) *command.Op {
 		receive := &proto.Receive{Topic: "t", Group: group, Max: 1, Visibility: time.Second, Park: true, Existing: group != "creating"}
-		o := &command.Op{Request: command.Request{Bytes: receive.AppendTo(nil)}, WaitUntil: time.Now().Add(time.Hour), Node: node}
+		o := &command.Op{Bytes: receive.AppendTo(nil), WaitUntil: time.Now().Add(time.Hour), Node: node}
 		if err := o.Inspect(); err != nil || l.Add(o) != Waiting {
 			t.Fatalf("adding a receive: %v", err)
 		}
@@ -264,8 +264,8 @@ func TestPollsWakeAgainWithoutBackoff(t *testing.T) {
 func TestServedReadLeavesEveryLine(t *testing.T) {
 	l := NewPolls(func() {})
 	l.Open()
-	o := &command.Op{WaitUntil: time.Now().Add(time.Hour), Request: command.Request{Receive: &proto.Receive{},
-		Groups: []proto.GroupRef{{Topic: "a", Group: "g"}, {Topic: "b", Group: "g"}}}}
+	o := &command.Op{WaitUntil: time.Now().Add(time.Hour), Receive: &proto.Receive{},
+		Groups: []proto.GroupRef{{Topic: "a", Group: "g"}, {Topic: "b", Group: "g"}}}
 	l.Add(o)
 	defer l.Done(o)
 	if woken, _ := l.TakeForPublish("b", 1, AttachedBytesMax, nil); len(woken) != 1 || l.size != 0 || len(l.groups) != 0 || len(l.topics) != 0 {

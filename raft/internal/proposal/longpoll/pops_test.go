@@ -30,7 +30,7 @@ func newPopsFixture(t *testing.T) *popsFixture {
 
 func (f *popsFixture) arrive(keys ...string) *command.Op {
 	f.arrival = f.arrival.Add(time.Millisecond)
-	o := &command.Op{Request: command.Request{Bytes: []byte("pop"), Since: f.arrival}, WaitUntil: time.Now().Add(time.Hour)}
+	o := &command.Op{Bytes: []byte("pop"), Since: f.arrival, WaitUntil: time.Now().Add(time.Hour)}
 	for _, key := range keys {
 		o.PopKeys = append(o.PopKeys, proto.PopKey{Name: key})
 	}

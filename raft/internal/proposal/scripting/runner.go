@@ -263,7 +263,7 @@ func (c *scriptCall) standIn(cmd []byte, stores bool) *command.Op {
 	}
 	// The command that records a script's result must not be rejected as one that adds data, because the transaction's commit precedes it
 	// and is applied regardless.
-	return &command.Op{Request: command.Request{Bytes: cmd, Kind: kind, Stores: stores && kind != proto.CmdTransaction, Pops: o.Pops, Require: require, Tag: o.Tag},
+	return &command.Op{Bytes: cmd, Kind: kind, Stores: stores && kind != proto.CmdTransaction, Pops: o.Pops, Require: require, Tag: o.Tag,
 		Session: o.Session, Number: o.Number, Lowest: o.Lowest, Repeat: o.Repeat, From: c}
 }
 

@@ -164,7 +164,7 @@ func (n *Network) ProposeBy(ctx context.Context, r *route.Route, cell route.Cell
 		reply, err = n.forward(ctx, cell, p, r)
 	}
 	if code := errs.CodeOf(err); code == errBehind || code == errs.Moved {
-		return raft.Reply{Result: proto.Result{Code: errs.Moved}}, nil
+		return raft.Reply{Code: errs.Moved}, nil
 	}
 	return reply, err
 }

@@ -7,15 +7,15 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/benchcmd/target"
 )
 
-func rates(rates ...float64) *tally { return &tally{Figures: Figures{Rates: rates}} }
+func rates(rates ...float64) *tally { return &tally{Rates: rates} }
 
 func TestReportShowsLossesAndCaveats(t *testing.T) {
 	even := rates(100, 100, 100)
 	r := Report{
 		OtherWork: 1.5,
 		Servers: []Server{
-			{Description: target.Description{Name: "Tercet 1", Local: true}},
-			{Description: target.Description{Name: "Valkey 9", TLS: true, Replicas: 2}, Beside: true},
+			{Name: "Tercet 1", Local: true},
+			{Name: "Valkey 9", TLS: true, Replicas: 2, Beside: true},
 		},
 		Rows: []Row{
 			newRow("alone", false, rates(300, 200, 400)),
@@ -23,7 +23,7 @@ func TestReportShowsLossesAndCaveats(t *testing.T) {
 			newRow("win", true, rates(300, 200, 400), rates(10, 10, 10)),
 			newRow("loss", false, rates(50, 50, 90), even),
 			newRow("draw", false, rates(300, 300, 100), even),
-			newRow("silent", false, even, &tally{Figures: Figures{Rates: []float64{1}, Failure: "no reply"}}),
+			newRow("silent", false, even, &tally{Rates: []float64{1}, Failure: "no reply"}),
 		},
 	}
 	var out strings.Builder
@@ -58,7 +58,7 @@ func TestEqualDurabilityNeedsVisibleSettings(t *testing.T) {
 		"unknown, because Valkey does not show":                          {Durability: *on(1), WithWait: on(target.Unknown)},
 	} {
 		valkey.Name = "Valkey 9"
-		r := Report{Servers: []Server{{Description: target.Description{Name: "Tercet 1", Durability: *on(3)}}, {valkey, true}}}
+		r := Report{Servers: []Server{{Name: "Tercet 1", Durability: *on(3)}, {valkey, true}}}
 		if got := r.durability(); !strings.Contains(got, want) {
 			t.Errorf("%q, want %q", got, want)
 		}
@@ -66,12 +66,12 @@ func TestEqualDurabilityNeedsVisibleSettings(t *testing.T) {
 }
 
 func TestFailedRequestsAreCountedOnce(t *testing.T) {
-	failed := func(n int64) *tally { return &tally{Figures: Figures{Rates: []float64{1}, Errors: n}} }
+	failed := func(n int64) *tally { return &tally{Rates: []float64{1}, Errors: n} }
 	shared := failed(7)
 	r := Report{
 		Servers: []Server{
-			{Description: target.Description{Name: "Tercet 1"}},
-			{Description: target.Description{Name: "Valkey 9", Replicas: 2}, Beside: true},
+			{Name: "Tercet 1"},
+			{Name: "Valkey 9", Replicas: 2, Beside: true},
 		},
 		Rows:     []Row{newRow("XADD", false, shared, failed(1)), newRow("XADD", true, shared, failed(2))},
 		Warnings: []string{"It does not show evicted_keys."},

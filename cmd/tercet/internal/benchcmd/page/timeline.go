@@ -58,7 +58,7 @@ const (
 func style(class string) chartdraw.Style {
 	ink := chartdraw.ColorBlack
 	return chartdraw.Style{
-		ClassName: class, StrokeColor: ink, FillColor: ink, StrokeWidth: 1, FontStyle: chartdraw.FontStyle{FontSize: 9, FontColor: ink},
+		ClassName: class, StrokeColor: ink, FillColor: ink, StrokeWidth: 1, FontSize: 9, FontColor: ink,
 	}
 }
 

@@ -340,7 +340,7 @@ func braces(pattern string) []string {
 			return out
 		}
 		var next []string
-		for _, alternative := range strings.Split(pattern[open+1:end], ",") {
+		for alternative := range strings.SplitSeq(pattern[open+1:end], ",") {
 			for _, o := range out {
 				if len(next) == alternativesMax {
 					return next
