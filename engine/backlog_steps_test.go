@@ -88,7 +88,7 @@ func TestEarlyAcknowledgementsAreNotRead(t *testing.T) {
 				a, _ := l.e.Query(proto.Query{Kind: proto.QueryPeek, Topic: "t", Group: "g", Deployment: deployment, Max: 10})
 				want(t, "peeked messages", len(a.Messages), 2)
 				a, _ = l.e.Query(proto.Query{Kind: proto.QueryNewestUndelivered, Topic: "t", Group: "g", Deployment: deployment})
-				want(t, "newest offset", a.Story.Message.Receipt.Offset, uint64(n-1))
+				want(t, "newest offset", a.Timeline.Message.Receipt.Offset, uint64(n-1))
 			})
 			if reads > 50 {
 				t.Errorf("queries of deployment %q read %d of %d chunks", deployment, reads, n/16)

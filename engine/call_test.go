@@ -52,7 +52,7 @@ func TestCallIsAppliedOnce(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
 	l.do(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Level3})
-	session := l.do(&proto.OpenIntake{Node: "n1", Nonce: 1}).Intake
+	session := l.do(&proto.OpenSession{Node: "n1", Nonce: 1}).Session
 	l.do(callOf("psetex k 5000 41"))
 	for range 2 {
 		var eb proto.EntryBuilder

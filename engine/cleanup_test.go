@@ -56,7 +56,7 @@ func scatter(l backlogLog) {
 }
 
 func setAside(l backlogLog) {
-	l.do(rosterOverride(1, standings{"old": settings.Elsewhere}, "new"))
+	l.do(rosterOverride(1, statuses{"old": settings.Elsewhere}, "new"))
 	l.do(&proto.GroupSet{Topic: "t", Group: "other", Create: true})
 	l.publishKeys(4000, "new", "old")
 }

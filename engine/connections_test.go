@@ -141,15 +141,15 @@ func TestConnectionResultsAreBounded(t *testing.T) {
 // TestResumeFencesARunningScript: the leader has checked the request before the move, and commits after it.
 func TestResumeFencesARunningScript(t *testing.T) {
 	l := openConnectorLog(t, feature.Level10)
-	intake := l.do(&proto.OpenIntake{Node: "n", Nonce: 1}).Intake
+	session := l.do(&proto.OpenSession{Node: "n", Nonce: 1}).Session
 	tag := tagOf(l.sender(1, 1, 1), 1, proto.TagKeep)
 	txn := l.e.BeginTransaction(l.now)
 	defer txn.Close()
 	res, err := txn.Run(callOf("incr n").AppendTo(nil), nil)
-	if err != nil || txn.Probe(intake, 1, tag) != nil {
+	if err != nil || txn.Probe(session, 1, tag) != nil {
 		t.Fatal("the request may not run: ", err)
 	}
-	txn.Add(intake, 1, tag, &res)
+	txn.Add(session, 1, tag, &res)
 	commit, outcomes, err := txn.Commands()
 	if err != nil {
 		t.Fatal(err)
@@ -159,12 +159,12 @@ func TestResumeFencesARunningScript(t *testing.T) {
 	eb.Reset(feature.Level10, l.now, 0)
 	eb.Add(0, 0, 0, commit)
 	eb.Tag(tag)
-	eb.Add(intake, 1, 1, outcomes[0])
+	eb.Add(session, 1, 1, outcomes[0])
 	results := l.append(logEntry{data: eb.Bytes()})
 	want(t, "the commit", results[0].Code, errs.KeyChanged)
 	want(t, "the outcome", results[1].Code, errs.OutcomeUnknown)
 	want(t, "keys", l.e.Keyspace().Keys, 0)
-	want(t, "a new request needs a probe", txn.Probe(intake, 2, tag) != nil, true)
+	want(t, "a new request needs a probe", txn.Probe(session, 2, tag) != nil, true)
 }
 
 func TestConnectionsBelowTheirLevel(t *testing.T) {

@@ -43,7 +43,7 @@ func makeWorkload(t testing.TB, seed uint64, n int) *workload {
 	var receipts []proto.Receipt
 	var owner []proto.GroupRef
 	var ids []proto.MessageID
-	var intake proto.IntakeID
+	var session proto.SessionID
 	number, lowest, heard := uint64(1), uint64(1), int64(0)
 	var sent [][]byte
 	topics, groups := []string{"a", "b", "c"}, []string{"g", "h"}
@@ -127,11 +127,11 @@ func makeWorkload(t testing.TB, seed uint64, n int) *workload {
 		default:
 			var eb proto.EntryBuilder
 			eb.Reset(1, l.now, 0)
-			if intake == 0 || l.now.Cluster-heard > 600_000 {
-				c := &proto.OpenIntake{Node: "n1", Nonce: rng.Uint64()}
+			if session == 0 || l.now.Cluster-heard > 600_000 {
+				c := &proto.OpenSession{Node: "n1", Nonce: rng.Uint64()}
 				cmds = append(cmds, c)
 				eb.Add(0, 0, 0, c.AppendTo(nil))
-				intake = 0
+				session = 0
 			} else {
 				heard = l.now.Cluster
 			}
@@ -141,10 +141,10 @@ func makeWorkload(t testing.TB, seed uint64, n int) *workload {
 				eb.Add(0, 0, 0, c.AppendTo(nil))
 			}
 			for range rng.IntN(6) {
-				if len(sent) > 0 && intake != 0 && rng.IntN(8) == 0 {
+				if len(sent) > 0 && session != 0 && rng.IntN(8) == 0 {
 					k := rng.IntN(len(sent))
 					cmds = append(cmds, nil)
-					eb.Add(intake, number-uint64(len(sent)-k), lowest, sent[k])
+					eb.Add(session, number-uint64(len(sent)-k), lowest, sent[k])
 					continue
 				}
 				c := command()
@@ -156,8 +156,8 @@ func makeWorkload(t testing.TB, seed uint64, n int) *workload {
 				}
 				raw := c.AppendTo(nil)
 				cmds = append(cmds, c)
-				if intake != 0 && rng.IntN(2) == 0 {
-					eb.Add(intake, number, lowest, raw)
+				if session != 0 && rng.IntN(2) == 0 {
+					eb.Add(session, number, lowest, raw)
 					number++
 					sent = append(sent, raw)
 				} else {
@@ -174,8 +174,8 @@ func makeWorkload(t testing.TB, seed uint64, n int) *workload {
 			if i >= len(cmds) || cmds[i] == nil || res[i].Repeat {
 				continue
 			}
-			if res[i].Intake != 0 {
-				intake, number, lowest, heard, sent = res[i].Intake, 1, 1, l.now.Cluster, nil
+			if res[i].Session != 0 {
+				session, number, lowest, heard, sent = res[i].Session, 1, 1, l.now.Cluster, nil
 			}
 			if res[i].Code == errs.OK {
 				w.done[fmt.Sprintf("%T", cmds[i])]++

@@ -137,13 +137,13 @@ func (m *debounceModel) check() (withKey int) {
 	stats, _, _ := m.l.e.StatsOf(m.topic, 0)
 	want(m.T, "delayed", stats.Delayed, uint64(len(m.waiting)))
 	for _, e := range m.waiting {
-		want(m.T, "due in", m.l.storyOf(m.topic, e.id).VisibleAt-m.l.now.Wall, e.due-m.l.now.Cluster)
+		want(m.T, "due in", m.l.timelineOf(m.topic, e.id).VisibleAt-m.l.now.Wall, e.due-m.l.now.Cluster)
 		if e.debounceKey != "" {
 			withKey++
 		}
 	}
 	for _, e := range m.stored[max(len(m.stored)-8, 0):] {
-		want(m.T, "replaced by", m.l.storyOf(m.topic, e.id).ReplacedBy, e.replacedBy)
+		want(m.T, "replaced by", m.l.timelineOf(m.topic, e.id).ReplacedBy, e.replacedBy)
 	}
 	return withKey
 }

@@ -56,16 +56,16 @@ func (l *testLog) consumeOrdered(topic string) (bodies []string) {
 	}
 }
 
-// storyOf returns the zero Story for a message that is not found.
-func (l *testLog) storyOf(topic string, id proto.MessageID) proto.Story {
-	a, err := l.e.Query(proto.Query{Kind: proto.QueryStory, Topic: topic, ID: id})
+// timelineOf returns the zero Timeline for a message that is not found.
+func (l *testLog) timelineOf(topic string, id proto.MessageID) proto.Timeline {
+	a, err := l.e.Query(proto.Query{Kind: proto.QueryTimeline, Topic: topic, ID: id})
 	if errs.CodeOf(err) == errs.MessageNotFound {
-		return proto.Story{}
+		return proto.Timeline{}
 	}
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	return *a.Story
+	return *a.Timeline
 }
 
 // addDebounceVectors adds the rows of a series whose second message was rescheduled, and of one whose rewrite was postponed.
@@ -145,9 +145,9 @@ func TestLargeMessageReplacesAtItsCommit(t *testing.T) {
 	small := l.do(edits("a1")).Published
 	commit := commitOf(upload, body, edits("a").Messages[0])
 	want(t, "a wrong commit", l.do(commitOf(upload, []byte("other"), commit.Message)).Code, errs.Conflict)
-	want(t, "before the commit", l.storyOf("t", small.ID(0)).State, proto.StateDelayed)
+	want(t, "before the commit", l.timelineOf("t", small.ID(0)).State, proto.StateDelayed)
 	large := l.do(commit).Published
-	want(t, "after the commit", l.storyOf("t", small.ID(0)).ReplacedBy, large.ID(0))
+	want(t, "after the commit", l.timelineOf("t", small.ID(0)).ReplacedBy, large.ID(0))
 	l.do(edits("a2"))
 	l.pass(time.Second)
 	want(t, "delivered", fmt.Sprint(l.consumeOrdered("t")), "[a2]")

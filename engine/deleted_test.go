@@ -34,7 +34,7 @@ func TestScanEndsEarlyAmongDeletedRows(t *testing.T) {
 	defer l.e.shard.Store.DB.NewSnapshot().Close()
 	each("del", " m%d", kept)
 	each("zrem z", " m%d", kept)
-	for _, place := range []string{"buffer", "store"} {
+	for _, where := range []string{"buffer", "store"} {
 		for _, command := range []string{"scan %s count 1000 match m*", "zscan z %s count 1000 noscores"} {
 			var seen []string
 			steps := 0
@@ -47,7 +47,7 @@ func TestScanEndsEarlyAmongDeletedRows(t *testing.T) {
 			}
 			slices.Sort(seen)
 			if strings.Join(seen, "") != "m0m1m2m3m4m5m6m7m8m9" || steps < all/int(2*kv.StepSkips) {
-				t.Errorf("%s in the %s: %v after %d steps", command, place, seen, steps)
+				t.Errorf("%s in the %s: %v after %d steps", command, where, seen, steps)
 			}
 		}
 		want(t, "KEYS", len(replyOf(t, l.ask(*readOf("keys m*")).Value).Items), kept)

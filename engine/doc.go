@@ -10,7 +10,7 @@
 //	        the messages that one entry added
 //	group   a position in a topic, and the unsettled set: the delivered, unacknowledged messages
 //	lease   one message of the set, held by a consumer until a deadline and identified by a receipt
-//	intake  a client session: one node's numbered commands and their results, so that a command of
+//	session one node's numbered commands and their results, so that a command of
 //	        unknown outcome can be retried and is applied once
 //
 // Apply, ApplyConfiguration and ApplyEmpty must be called from one goroutine, in log order. Everything else may be called from any

@@ -113,8 +113,8 @@ func (e *Engine) Configuration() (encoded []byte, index uint64) {
 	return slices.Clone(e.shard.Store.Configuration), e.shard.Store.ConfigurationIndex
 }
 
-// Intake reports whether a client session is open.
-func (e *Engine) Intake(id proto.IntakeID) bool {
+// HasSession reports whether a client session is open.
+func (e *Engine) HasSession(id proto.SessionID) bool {
 	e.shard.Store.Mu.RLock()
 	defer e.shard.Store.Mu.RUnlock()
 	return e.shard.Sessions.ByID[id] != nil

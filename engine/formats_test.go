@@ -46,15 +46,15 @@ func storedVectors(t testing.TB) map[string][]byte {
 	accounted.Override = group.OverrideState{Layers: &proto.SettingsLayers{Own: proto.GroupSettings{Park: settings.On}, Override: proto.GroupSettings{MaxDeliveries: 3}}, Revision: 10, Merged: true}
 	out["row group level 4"] = accounted.AppendRow(nil)
 
-	for name, at := range map[string][]byte{"place": {1, 2, 3},
-		"place in the log": codec.AppendBytes([]byte("\x00\x01\x02\xac\x02\x04\x00\x00\x00\x00\x00\x00\x00\x01h"),
+	for name, at := range map[string][]byte{"location": {1, 2, 3},
+		"location in the log": codec.AppendBytes([]byte("\x00\x01\x02\xac\x02\x04\x00\x00\x00\x00\x00\x00\x00\x01h"),
 			pack.AppendRanges(nil, []pack.Range{{From: 7, To: 9}, {From: 20, To: 30}, {From: 33, To: 43}, {From: 46, To: 56}}))} {
-		out[name] = pack.ReadPlace(&codec.Reader{Rest: at}).Append(nil)
+		out[name] = pack.ReadLocation(&codec.Reader{Rest: at}).Append(nil)
 	}
 
 	addDebounceVectors(t, out)
 	l := openTest(t, Options{RecentBytes: -1})
-	l.apply(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: 1}, &proto.OpenIntake{Node: "n1", Nonce: 2}, &proto.Document{Table: "tokens", Key: "k", Value: []byte("v")})
+	l.apply(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: 1}, &proto.OpenSession{Node: "n1", Nonce: 2}, &proto.Document{Table: "tokens", Key: "k", Value: []byte("v")})
 	l.append(logEntry{members: []proto.Member{{ID: "n1", Voter: true}, {ID: "n2", Voter: false}}})
 	p := &proto.Publish{Topic: "t", Messages: messages(time.Hour, "a", "b", "c")}
 	p.Messages[2].Retention = 0
@@ -91,8 +91,8 @@ func storedVectors(t testing.TB) map[string][]byte {
 		}
 	}
 	l.checkpoint()
-	for _, kind := range []byte{store.RowBlock, store.RowByIndex, store.RowByStream, store.RowExpiry, store.RowTopic, store.RowGroup, store.RowChunk, store.RowIntake, store.RowState, store.RowFloor, store.RowDocument,
-		store.RowKey, store.RowStaged, store.RowStagedIndex, store.RowStagedExpiry, store.RowPlace, store.RowChange, store.RowPack, store.RowPart, store.RowLarge} {
+	for _, kind := range []byte{store.RowBlock, store.RowByIndex, store.RowByStream, store.RowExpiry, store.RowTopic, store.RowGroup, store.RowChunk, store.RowSession, store.RowState, store.RowFloor, store.RowDocument,
+		store.RowKey, store.RowStaged, store.RowStagedIndex, store.RowStagedExpiry, store.RowDelayedOffsets, store.RowChange, store.RowPack, store.RowPart, store.RowLarge} {
 		if err := l.e.shard.Store.Scan(kind, func(key, v []byte) error {
 			out[fmt.Sprintf("row %c %x", kind, key[1:])] = slices.Clone(v)
 			return nil
@@ -186,11 +186,11 @@ func TestClaimedLengths(t *testing.T) {
 			_, err := group.ParseChunk(group.New(topic.New("t", 1), "g", 1), 0, b)
 			return err
 		},
-		"intake": func(b []byte) error { _, err := session.Parse(1, b); return err },
-		"topic":  func(b []byte) error { _, err := topic.Parse(1, b); return err },
-		"group":  func(b []byte) error { _, err := group.Parse(topic.New("t", 1), 1, b); return err },
-		"state":  func(b []byte) error { _, err := store.ParseState(b); return err },
-		"floor":  func(b []byte) error { _, err := topic.ParseFloor(b); return err },
+		"session": func(b []byte) error { _, err := session.Parse(1, b); return err },
+		"topic":   func(b []byte) error { _, err := topic.Parse(1, b); return err },
+		"group":   func(b []byte) error { _, err := group.Parse(topic.New("t", 1), 1, b); return err },
+		"state":   func(b []byte) error { _, err := store.ParseState(b); return err },
+		"floor":   func(b []byte) error { _, err := topic.ParseFloor(b); return err },
 	}
 	refused := 0
 	for name, v := range allVectors(t) {
@@ -240,7 +240,7 @@ func FuzzRows(f *testing.F) {
 		}
 		if x, err := session.Parse(1, b); err == nil {
 			if again, err := session.Parse(1, x.AppendRow(nil)); err != nil || !bytes.Equal(again.AppendRow(nil), x.AppendRow(nil)) {
-				t.Fatalf("intake came back differently: %v", err)
+				t.Fatalf("session came back differently: %v", err)
 			}
 		}
 		if x, err := store.ParseState(b); err == nil {
@@ -284,7 +284,7 @@ func FuzzEntry(f *testing.F) {
 		run := func(o Options) (string, uint64) {
 			o.FS, o.MemTableBytes, o.CacheBytes = vfs.NewMem(), 64<<10, 64<<10
 			l := openTest(t, o)
-			l.apply(&proto.OpenIntake{Node: "n", Nonce: 1}, &proto.Publish{Topic: "t", Messages: messages(time.Minute, "a", "b", "c")},
+			l.apply(&proto.OpenSession{Node: "n", Nonce: 1}, &proto.Publish{Topic: "t", Messages: messages(time.Minute, "a", "b", "c")},
 				&proto.Receive{Topic: "t", Group: "g", Max: 2, Visibility: time.Minute})
 			en := logEntry{index: l.next(), data: entry}
 			res, err := en.applyTo(l.e, nil)

@@ -18,10 +18,10 @@ func TestMessageBeforeAGroupsStartIsNotAcknowledged(t *testing.T) {
 		ids, _ := l.fail(1, time.Hour, 0)
 		l.apply(&proto.GroupDelete{Topic: "t", Group: "g"}, create)
 		l.restart()
-		want(t, "before the start", l.storyOf("t", ids[0]).Groups[0].State, proto.StateFinished)
+		want(t, "before the start", l.timelineOf("t", ids[0]).Groups[0].State, proto.StateFinished)
 		l.do(&proto.GroupSet{Topic: "t", Group: "g", Seek: true})
 		ds, _ := l.take(1)
 		l.settle(proto.Settle{Op: proto.Acknowledge}, ds[0])
-		want(t, "after a seek", l.storyOf("t", ids[0]).Groups[0].State, proto.StateAcknowledged)
+		want(t, "after a seek", l.timelineOf("t", ids[0]).Groups[0].State, proto.StateAcknowledged)
 	}
 }

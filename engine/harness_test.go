@@ -120,13 +120,13 @@ func (l *testLog) append(en logEntry) []proto.Result {
 	return res
 }
 
-// apply applies the commands as one entry, outside any intake.
+// apply applies the commands as one entry, outside any session.
 func (l *testLog) apply(cmds ...proto.Command) []proto.Result {
 	l.t.Helper()
 	return l.append(logEntry{data: entryOf(l.now, cmds)})
 }
 
-// entryOf makes an entry of commands that come from no intake.
+// entryOf makes an entry of commands that come from no session.
 func entryOf(now proto.Stamp, cmds []proto.Command) []byte {
 	var eb proto.EntryBuilder
 	eb.Reset(1, now, 0)

@@ -28,17 +28,17 @@ type segmentLog struct {
 	entry func(index uint64) []byte
 	limit int64 // size of a segment
 
-	mu      sync.Mutex
-	file    vfs.File
-	size    int64
-	segment uint64
-	places  map[uint64]logPlace
-	names   map[string]uint64 // those given to segments
+	mu        sync.Mutex
+	file      vfs.File
+	size      int64
+	segment   uint64
+	locations map[uint64]logLocation
+	names     map[string]uint64 // those given to segments
 	// Counters of what was asked.
 	linked, recycled int
 }
 
-type logPlace struct {
+type logLocation struct {
 	segment uint64
 	offset  int64
 }
@@ -49,11 +49,11 @@ func (l *segmentLog) path(segment uint64) string {
 	return l.fs.PathJoin(segmentDir, fmt.Sprint(segment))
 }
 
-// Place implements Log.
-func (l *segmentLog) Place(index, have uint64, link string) (segment uint64, offset int64, err error) {
+// Link implements Log.
+func (l *segmentLog) Link(index, have uint64, link string) (segment uint64, offset int64, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	at, ok := l.places[index]
+	at, ok := l.locations[index]
 	if !ok {
 		if at, err = l.write(index); err != nil {
 			return 0, 0, err
@@ -70,38 +70,38 @@ func (l *segmentLog) Place(index, have uint64, link string) (segment uint64, off
 	return at.segment, at.offset, err
 }
 
-func (l *segmentLog) write(index uint64) (logPlace, error) {
+func (l *segmentLog) write(index uint64) (logLocation, error) {
 	if l.file == nil || l.size >= l.limit {
 		if l.file != nil {
 			if err := errors.Join(l.file.Close(), l.reuse(l.segment)); err != nil {
-				return logPlace{}, err
+				return logLocation{}, err
 			}
 		}
 		l.segment++
 		if err := l.fs.MkdirAll(segmentDir, 0o700); err != nil {
-			return logPlace{}, err
+			return logLocation{}, err
 		}
 		_ = l.fs.Remove(l.path(l.segment)) // of an earlier log
 		f, err := l.fs.OpenReadWrite(l.path(l.segment), vfs.WriteCategoryUnspecified)
 		if err != nil {
-			return logPlace{}, err
+			return logLocation{}, err
 		}
 		if _, err := f.WriteAt(make([]byte, l.limit), 0); err != nil { // segments have their size from the start
-			return logPlace{}, err
+			return logLocation{}, err
 		}
 		l.file, l.size = f, 0
 	}
 	head := fmt.Sprintf("<entry %d>", index)
 	b := append([]byte(head), l.entry(index)...)
-	at := logPlace{l.segment, l.size + int64(len(head))}
+	at := logLocation{l.segment, l.size + int64(len(head))}
 	if _, err := l.file.WriteAt(b, l.size); err != nil {
 		return at, err
 	}
 	l.size += int64(len(b))
-	if l.places == nil {
-		l.places = make(map[uint64]logPlace)
+	if l.locations == nil {
+		l.locations = make(map[uint64]logLocation)
 	}
-	l.places[index] = at
+	l.locations[index] = at
 	return at, l.file.Sync()
 }
 
@@ -123,7 +123,7 @@ func (l *segmentLog) reuse(segment uint64) error {
 	if slices.Contains(slices.Collect(maps.Values(l.names)), segment) {
 		return nil
 	}
-	maps.DeleteFunc(l.places, func(_ uint64, at logPlace) bool { return at.segment == segment })
+	maps.DeleteFunc(l.locations, func(_ uint64, at logLocation) bool { return at.segment == segment })
 	f, err := l.fs.OpenReadWrite(l.path(segment), vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return err

@@ -207,11 +207,11 @@ func TestFirstErrorIsKept(t *testing.T) {
 			l.pass(time.Minute)
 		}
 		for range 2 { // before and after folding
-			a, _ := l.e.Query(proto.Query{Kind: proto.QueryStory, Topic: "t", ID: id, Now: l.now.Cluster})
+			a, _ := l.e.Query(proto.Query{Kind: proto.QueryTimeline, Topic: "t", ID: id, Now: l.now.Cluster})
 			a.Parked = l.answer(proto.QueryParked).Parked
 			a, err := proto.DecodeAnswer(proto.AppendAnswer(nil, &a))
 			want(t, "decoding", err, nil)
-			want(t, fmt.Sprint("timeline of ", c), a.Story.Groups[0].FirstError+"/"+a.Story.Groups[0].Error, c.want)
+			want(t, fmt.Sprint("timeline of ", c), a.Timeline.Groups[0].FirstError+"/"+a.Timeline.Groups[0].Error, c.want)
 			want(t, fmt.Sprint("dead letter of ", c), a.Parked[0].FirstError+"/"+a.Parked[0].Error, c.want)
 			l.receive()
 			l.restart()

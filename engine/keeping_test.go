@@ -9,7 +9,7 @@ import (
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/census"
+	"tercet.dev/tercet/engine/proto/inventory"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -176,7 +176,7 @@ func TestTopicWithoutAGroupCountsItsLosses(t *testing.T) {
 		l.restart()
 		l.elapse(20 * oneDay)
 		got := "none"
-		if a, err := l.e.Query(proto.Query{Kind: proto.QueryGroup, Topic: "t", Group: census.UnroutedGroup}); err == nil {
+		if a, err := l.e.Query(proto.Query{Kind: proto.QueryGroup, Topic: "t", Group: inventory.UnroutedGroup}); err == nil {
 			got = fmt.Sprint(proto.LossCounts(&a.Groups[0].Lost)[proto.LostExpired])
 		}
 		want(t, name, got, c.want)

@@ -30,12 +30,12 @@ var backlogShapes = []backlogShape{
 	{"spanning", func(i, _ int) (int, string) { return i / 2, []string{"old", "new"}[i%2] }},
 }
 
-func rosterOverride(revision uint64, roster standings, deployments ...string) *proto.GroupOverride {
+func rosterOverride(revision uint64, roster statuses, deployments ...string) *proto.GroupOverride {
 	var subscribers []settings.Subscriber
 	for _, d := range deployments {
 		subscribers = append(subscribers, settings.Subscriber{Deployment: d})
 	}
-	override := settings.WithRoster(settings.WithSubscribers(proto.GroupSettings{}, subscribers), &settings.Roster{Standings: roster})
+	override := settings.WithRoster(settings.WithSubscribers(proto.GroupSettings{}, subscribers), &settings.Roster{Statuses: roster})
 	return &proto.GroupOverride{Topic: "t", Group: "g", Revision: revision, Settings: &override}
 }
 
@@ -109,7 +109,7 @@ func changeBacklog(l *testLog, measure func(change string, entry func())) {
 		return proto.StreamID{Ms: uint64(testStart.Wall + d.Milliseconds())}
 	}
 	set("key-rate", withRates(proto.GroupSettings{Ordered: true}, "", 0, "1/s", 1))
-	change("retire", rosterOverride(2, standings{"old": settings.Pruned}, "new"))
+	change("retire", rosterOverride(2, statuses{"old": settings.Pruned}, "new"))
 	set("key-rate", withRates(proto.GroupSettings{Ordered: true}, "", 0, "5/s", 1))
 	set("fair", proto.GroupSettings{Ordered: true, Fair: true})
 	set("concurrency", proto.GroupSettings{KeyConcurrency: 2})

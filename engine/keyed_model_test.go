@@ -320,7 +320,7 @@ func TestKeyedReplicasAgree(t *testing.T) {
 			return m
 		}
 		level := oneOf[uint32](r, proto.KeyLevel, feature.Max, feature.Max)
-		standing := func() settings.Standing {
+		status := func() settings.DeploymentStatus {
 			return oneOf(r, 0, settings.Pruned, settings.Pruned, settings.Elsewhere, settings.Unrouted)
 		}
 		settings := func() *proto.GroupSettings {
@@ -343,7 +343,7 @@ func TestKeyedReplicasAgree(t *testing.T) {
 			ids := []proto.StreamID{d.Stream}
 			switch op := r.IntN(100 + changes); {
 			case op >= 114 && level >= feature.Level7:
-				do(rosterOverride(a.next(), standings{"x": standing(), "y": standing()}, oneOf(r, "x", "y", "z")))
+				do(rosterOverride(a.next(), statuses{"x": status(), "y": status()}, oneOf(r, "x", "y", "z")))
 			case op >= 100:
 				only := oneOf(r, proto.OnlyOrdered, proto.OnlyFair, proto.OnlyKeyConcurrency, proto.OnlyInitialDelay, proto.OnlyDeployment, 0)
 				c := &proto.GroupSet{Topic: "t", Group: "g", Settings: settings(), Only: only}

@@ -454,7 +454,7 @@ func TestEntryWritesAreBounded(t *testing.T) {
 func TestExecRepeatsItsReads(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
 		l.initLevel(feature.Level3)
-		session := l.do(&proto.OpenIntake{Node: "n1", Nonce: 1}).Intake
+		session := l.do(&proto.OpenSession{Node: "n1", Nonce: 1}).Session
 		l.calls(0, "rpush q a b -> 2")
 		x := &proto.Exec{Ops: []proto.ExecOp{{Query: readOf("lrange q 0 -1")}, {Command: callOf("lpop q")}, {Query: &proto.Query{Kind: proto.QueryKeys, Stream: &proto.StreamQuery{Keys: []string{"q"}}}}}}
 		for range 2 {

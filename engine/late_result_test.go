@@ -84,11 +84,11 @@ func TestDeadLetterExpiryIsReported(t *testing.T) {
 		for range 2 { // within the message's own retention, and after it
 			l.restart()
 			want(t, "the group's first expiry", l.info().ParkedExpiresAt, first)
-			a, err := l.e.Query(proto.Query{Kind: proto.QueryStory, Topic: "t", ID: ids[0], Max: 1})
+			a, err := l.e.Query(proto.Query{Kind: proto.QueryTimeline, Topic: "t", ID: ids[0], Max: 1})
 			if err != nil {
 				t.Fatal(err)
 			}
-			want(t, "the message's expiry", a.Story.Message.ExpiresAt, first)
+			want(t, "the message's expiry", a.Timeline.Message.ExpiresAt, first)
 			l.elapse(kept / 2)
 		}
 		want(t, "the next expiry", l.info().ParkedExpiresAt, later)

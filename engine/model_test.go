@@ -437,7 +437,7 @@ type machine struct {
 	ids     []proto.MessageID
 	idTopic []string
 	waiters map[proto.GroupRef]*modelWaiter
-	intake  proto.IntakeID
+	session proto.SessionID
 	nonce   uint64
 	heard   int64
 	number  uint64
@@ -459,21 +459,21 @@ func (mc *machine) apply(rt *rapid.T, cmds []proto.Command, numbered bool) []pro
 	l := mc.l
 	l.t = rt
 	if numbered && len(cmds) > 0 {
-		mc.openIntake(rt)
+		mc.openSession(rt)
 		mc.heard = l.now.Cluster
 	}
 	var eb proto.EntryBuilder
 	eb.Reset(1, l.now, 0)
 	var numbers []uint64
 	for _, c := range cmds {
-		intake, n := proto.IntakeID(0), uint64(0)
+		session, n := proto.SessionID(0), uint64(0)
 		if numbered {
-			intake, n = mc.intake, mc.number
+			session, n = mc.session, mc.number
 			mc.numbers[n] = c
 			mc.number++
 		}
 		numbers = append(numbers, n)
-		eb.Add(intake, n, mc.lowest, c.AppendTo(nil))
+		eb.Add(session, n, mc.lowest, c.AppendTo(nil))
 	}
 	res := l.append(logEntry{data: eb.Bytes()})
 	index := uint64(len(l.entries))
@@ -511,23 +511,23 @@ func (mc *machine) apply(rt *rapid.T, cmds []proto.Command, numbered bool) []pro
 	return res
 }
 
-// openIntake opens an intake if there is none or the last one has been silent for too long.
-func (mc *machine) openIntake(rt *rapid.T) {
+// openSession opens a session if there is none or the last one has been silent for too long.
+func (mc *machine) openSession(rt *rapid.T) {
 	silent := mc.l.now.Cluster - mc.heard
-	if mc.intake != 0 && silent <= limits.IntakeSilenceMax.Milliseconds() {
+	if mc.session != 0 && silent <= limits.SessionSilenceMax.Milliseconds() {
 		return
 	}
 	mc.m.now = mc.l.now.Cluster
-	if mc.intake != 0 {
+	if mc.session != 0 {
 		mc.hits["silent"]++
 		r := mc.l.append(mc.numberedEntry(mc.number, &proto.Publish{Topic: "t", Messages: messages(0, "late")}))
-		mc.check(rt, r[0].Code == errs.IntakeClosed, "a command of a silent intake gave %v", r[0].Code)
+		mc.check(rt, r[0].Code == errs.SessionClosed, "a command of a silent session gave %v", r[0].Code)
 		mc.reported(rt)
 	}
 	mc.nonce++
-	r := mc.l.apply(&proto.OpenIntake{Node: "n", Nonce: mc.nonce})
+	r := mc.l.apply(&proto.OpenSession{Node: "n", Nonce: mc.nonce})
 	mc.reported(rt)
-	mc.intake, mc.heard = r[0].Intake, mc.l.now.Cluster
+	mc.session, mc.heard = r[0].Session, mc.l.now.Cluster
 	mc.number = mc.lowest + mc.nonce
 	mc.lowest = mc.number
 	clear(mc.results)
@@ -536,7 +536,7 @@ func (mc *machine) openIntake(rt *rapid.T) {
 func (mc *machine) numberedEntry(n uint64, c proto.Command) logEntry {
 	var eb proto.EntryBuilder
 	eb.Reset(1, mc.l.now, 0)
-	eb.Add(mc.intake, n, mc.lowest, c.AppendTo(nil))
+	eb.Add(mc.session, n, mc.lowest, c.AppendTo(nil))
 	return logEntry{data: eb.Bytes()}
 }
 
@@ -857,7 +857,7 @@ func modelRun(rt *rapid.T, hits map[string]int) {
 			if !ok {
 				return
 			}
-			if mc.l.now.Cluster-mc.heard > limits.IntakeSilenceMax.Milliseconds() {
+			if mc.l.now.Cluster-mc.heard > limits.SessionSilenceMax.Milliseconds() {
 				return
 			}
 			c := mc.numbers[n]

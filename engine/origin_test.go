@@ -18,7 +18,7 @@ func TestAChangeHasAnOriginOnlyIfOneCommandCausedIt(t *testing.T) {
 		var list []string
 		by := append(l.fx.Origins.Keys, l.fx.Origins.Appended...)
 		for i, key := range append(l.fx.Keys, l.fx.Appended...) {
-			if by[i].Session == uint64(l.intake) {
+			if by[i].Session == uint64(l.session) {
 				key += fmt.Sprint(by[i].Number - before)
 			}
 			list = append(list, key)

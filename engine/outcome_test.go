@@ -28,14 +28,14 @@ func atLevels4And5(t *testing.T, s proto.GroupSettings, four, five string, steps
 func (l backlogLog) outcomes(ids ...proto.MessageID) string {
 	var states []string
 	for _, id := range ids {
-		a, err := l.e.Query(proto.Query{Kind: proto.QueryStory, Topic: "t", ID: id, Now: l.now.Cluster})
+		a, err := l.e.Query(proto.Query{Kind: proto.QueryTimeline, Topic: "t", ID: id, Now: l.now.Cluster})
 		if err == nil {
 			a, err = proto.DecodeAnswer(proto.AppendAnswer(nil, &a))
 		}
 		if err != nil {
 			return errs.CodeOf(err).String()
 		}
-		switch g := a.Story.Groups[0]; g.State {
+		switch g := a.Timeline.Groups[0]; g.State {
 		case proto.StateLost:
 			states = append(states, "lost:"+g.Loss.String())
 		case proto.StateParked:

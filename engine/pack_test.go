@@ -175,7 +175,7 @@ func TestPacksGo(t *testing.T) {
 	l.close()
 }
 
-// TestPackMoved: a payload is found by a place that was read before the pack was rewritten, also if that was a segment and the log has written
+// TestPackMoved: a payload is found by a location that was read before the pack was rewritten, also if that was a segment and the log has written
 // over it.
 //
 //tier:concurrent
@@ -200,7 +200,7 @@ func packMoved(t *testing.T, l *testLog) {
 		l.apply(&proto.Publish{Topic: "t", Messages: ms})
 	}
 	inc := l.e.shard.Topics.ByName["t"].Inc
-	where := func() pack.Place {
+	where := func() pack.Location {
 		v, closer, err := l.e.shard.Store.DB.Get(l.e.shard.Store.Key(store.RowBlock, inc, 0))
 		if err != nil {
 			t.Fatal(err)
@@ -227,7 +227,7 @@ func packMoved(t *testing.T, l *testLog) {
 	if b, err := l.e.shard.Topics.Payload(inc, 3, old, false); b != nil || err != nil {
 		t.Fatalf("%d bytes, %v", len(b), err)
 	}
-	// A place that nothing explains is damage.
+	// A location that nothing explains is damage.
 	l.e.shard.Topics.Payloads.Reset(0)
 	if err := l.o.FS.Remove(l.e.shard.Store.Packs.Path(where().Pack)); err != nil {
 		t.Fatal(err)
@@ -285,7 +285,7 @@ func TestNothingAliveInBlock(t *testing.T) {
 	if after := l.fullHash(); after != before {
 		t.Errorf("hash is %x, was %x", after, before)
 	}
-	if b, err := l.e.shard.Topics.Payload(l.e.shard.Topics.ByName["t"].Inc, 0, pack.Place{}, false); b != nil || err != nil {
+	if b, err := l.e.shard.Topics.Payload(l.e.shard.Topics.ByName["t"].Inc, 0, pack.Location{}, false); b != nil || err != nil {
 		t.Errorf("payload of %d bytes, %v", len(b), err)
 	}
 	if got := drain(t, l, "t", "g"); len(got) != 1 || got["kept"] != 1 {

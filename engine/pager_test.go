@@ -283,11 +283,11 @@ func TestCopiesAreFoundByID(t *testing.T) {
 	l.restart()
 	want(t, "blocks, copies, index rows", fmt.Sprint(rowCount(t, l.e, store.RowBlock), rowCount(t, l.e, store.RowKept), rowCount(t, l.e, store.RowKeptID)), fmt.Sprint(0, many+5, many+5))
 	for _, id := range []proto.MessageID{old[2], recent[0], recent[many-1]} {
-		a, err := l.e.Query(proto.Query{Kind: proto.QueryStory, Topic: "t", ID: id})
+		a, err := l.e.Query(proto.Query{Kind: proto.QueryTimeline, Topic: "t", ID: id})
 		if err != nil {
 			t.Fatal(err)
 		}
-		want(t, "story", fmt.Sprintf("%s %v %s", a.Story.Message.Body, a.Story.Groups[0].State == proto.StateParked, a.Story.Groups[0].Error), "poison true no")
+		want(t, "timeline", fmt.Sprintf("%s %v %s", a.Timeline.Message.Body, a.Timeline.Groups[0].State == proto.StateParked, a.Timeline.Groups[0].Error), "poison true no")
 		want(t, "redriven", l.do(&proto.Parked{Topic: "t", Group: "g", Op: proto.Redrive, Max: 1, Filter: proto.ParkedFilter{IDs: []proto.MessageID{id}}}).Count, 1)
 		want(t, "delivered", l.receive(), "poison #2")
 	}

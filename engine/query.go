@@ -72,7 +72,7 @@ func (e *Engine) queryTopics(ctx context.Context, q proto.Query) (proto.Answer, 
 		err = e.shard.Topics.LoadAll(a.Messages)
 		if errs.CodeOf(err) == errs.MessageNotFound {
 			err = nil
-			if a.Story != nil || q.Kind == proto.QueryMessage {
+			if a.Timeline != nil || q.Kind == proto.QueryMessage {
 				err = errs.Of(errs.MessageNotFound)
 			}
 		}

@@ -38,13 +38,13 @@ func TestQueriesBesideEachOther(t *testing.T) {
 		all.Go(func() {
 			for range 200 {
 				for k := range chunks {
-					a, err := l.e.Query(proto.Query{Kind: proto.QueryStory, Topic: "t", ID: first.ID(i*size + k)})
+					a, err := l.e.Query(proto.Query{Kind: proto.QueryTimeline, Topic: "t", ID: first.ID(i*size + k)})
 					want := proto.StateLeased
 					if k == i {
 						want = proto.StateAcknowledged
 					}
-					if err != nil || a.Story.Groups[0].State != want {
-						t.Errorf("message %d of chunk %d: %+v, %v; want %v", k, i, a.Story, err, want)
+					if err != nil || a.Timeline.Groups[0].State != want {
+						t.Errorf("message %d of chunk %d: %+v, %v; want %v", k, i, a.Timeline, err, want)
 						return
 					}
 				}

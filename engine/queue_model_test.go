@@ -25,7 +25,7 @@ import (
 
 // The queue model says in the plainest way what every feature of the queue does: it keeps each message for ever and
 // looks at all of them for every answer. Cursors, spans, blocks and heaps do not occur in it. TestModel has what is
-// bounded: full sets, intakes, repeats.
+// bounded: full sets, sessions, repeats.
 type queueModel struct {
 	now int64
 	// done are the messages a group has done with in the entry at hand, catching the topics whose head is looked at.

@@ -11,25 +11,25 @@ import (
 	"tercet.dev/tercet/engine/settings"
 )
 
-type standings = map[string]settings.Standing
+type statuses = map[string]settings.DeploymentStatus
 
 // route gives a group a roster, and a subscription for each of some deployments.
-func (l backlogLog) route(group string, roster standings, deployments ...string) {
+func (l backlogLog) route(group string, roster statuses, deployments ...string) {
 	l.sharedRoute(group, 0, roster, deployments...)
 }
 
-func (l backlogLog) sharedRoute(group string, sharing settings.Sharing, roster standings, deployments ...string) {
+func (l backlogLog) sharedRoute(group string, sharing settings.Sharing, roster statuses, deployments ...string) {
 	var subscribers []settings.Subscriber
 	for _, d := range deployments {
 		subscribers = append(subscribers, settings.Subscriber{Deployment: d})
 	}
 	override := settings.WithRoster(settings.WithSubscribers(proto.GroupSettings{}, subscribers),
-		&settings.Roster{Standings: roster, Partial: sharing != 0, Sharing: sharing})
+		&settings.Roster{Statuses: roster, Partial: sharing != 0, Sharing: sharing})
 	l.do(&proto.GroupOverride{Topic: "t", Group: group, Revision: l.next(), Settings: &override})
 }
 
 func TestRosterDecidesWhatBlocksAndCounts(t *testing.T) {
-	for standing, expected := range map[settings.Standing]string{
+	for status, expected := range map[settings.DeploymentStatus]string{
 		0:                  "[] 6 ready, expired=6",
 		settings.Pruned:    "[1 3 5] 3 ready, expired=3",
 		settings.Elsewhere: "[1 3 5] 0 ready, ",
@@ -38,12 +38,12 @@ func TestRosterDecidesWhatBlocksAndCounts(t *testing.T) {
 		for _, slots := range []int{0, -1} {
 			l := openBacklog(t, feature.Level7, Options{residentSlots: slots}, proto.GroupSettings{Ordered: true})
 			l.route("g", nil, "own")
-			if standing == settings.Elsewhere {
+			if status == settings.Elsewhere {
 				l.route("second", nil, "other")
 			}
 			l.sendFor("other", 0)
 			l.sendFor("own", 0)
-			l.route("g", standings{"other": standing}, "own")
+			l.route("g", statuses{"other": status}, "own")
 			for _, delay := range []time.Duration{0, time.Second} {
 				l.sendFor("other", delay)
 				l.restart()
@@ -53,7 +53,7 @@ func TestRosterDecidesWhatBlocksAndCounts(t *testing.T) {
 			}
 			got, ready := l.finish("own", 9), l.info().Ready
 			l.pass(2 * time.Hour)
-			want(t, fmt.Sprint("standing ", standing), fmt.Sprint(got, " ", ready, " ready, ", l.lost()), expected)
+			want(t, fmt.Sprint("status ", status), fmt.Sprint(got, " ", ready, " ready, ", l.lost()), expected)
 		}
 	}
 }
@@ -71,7 +71,7 @@ func TestSharingDecidesWhichLaterMessagesCount(t *testing.T) {
 		l := openBacklog(t, x.level, Options{}, proto.GroupSettings{Ordered: true})
 		l.sendFor("production", 0)
 		l.sharedRoute("g", x.sharing, nil, "first")
-		l.sharedRoute("g", x.sharing, standings{"first": settings.Pruned}, "second")
+		l.sharedRoute("g", x.sharing, statuses{"first": settings.Pruned}, "second")
 		l.restart()
 		for _, deployment := range []string{"production", "", "second"} {
 			l.sendFor(deployment, 0)
@@ -87,7 +87,7 @@ func TestRedrivenMessageOfARetiredDeploymentBlocksNoKey(t *testing.T) {
 	l.sendFor("old", 0)
 	ds, _ := l.take(1)
 	l.settle(proto.Settle{Op: proto.Release}, ds...)
-	l.route("g", standings{"old": settings.Pruned}, "new")
+	l.route("g", statuses{"old": settings.Pruned}, "new")
 	l.do(&proto.Parked{Topic: "t", Group: "g", Op: proto.Redrive, Max: 1})
 	l.sendFor("new", 0)
 	l.sendFor("old", 0)
@@ -98,8 +98,8 @@ func TestRemovedRouteHoldsNoSpace(t *testing.T) {
 	l := openBacklog(t, feature.Level7, Options{}, proto.GroupSettings{})
 	l.do(&proto.TopicSet{Topic: "t", Settings: &proto.TopicSettings{DropAcknowledged: true, DepthMax: 3}})
 	l.route("removed", nil, "old")
-	l.route("removed", standings{"old": settings.Pruned, "new": settings.Elsewhere})
-	l.route("g", standings{"old": settings.Elsewhere}, "new")
+	l.route("removed", statuses{"old": settings.Pruned, "new": settings.Elsewhere})
+	l.route("g", statuses{"old": settings.Elsewhere}, "new")
 	l.sendFor("old", 0)
 	for range 10 {
 		l.sendFor("new", 0)
@@ -109,7 +109,7 @@ func TestRemovedRouteHoldsNoSpace(t *testing.T) {
 
 func TestMessageCountsWhileItsRouteHasNoGroup(t *testing.T) {
 	l := openBacklog(t, feature.Level7, Options{}, proto.GroupSettings{})
-	l.route("g", standings{"other": settings.Elsewhere}, "own")
+	l.route("g", statuses{"other": settings.Elsewhere}, "own")
 	l.sendFor("other", 0)
 	want(t, "before the group exists", l.info().Ready, 1)
 	l.route("second", nil, "other")
@@ -126,7 +126,7 @@ func TestLongSweepSpansEntriesAndRestarts(t *testing.T) {
 		l.sendFor("old", 0)
 	}
 	l.sendFor("new", 0)
-	l.route("g", standings{"old": settings.Elsewhere}, "new")
+	l.route("g", statuses{"old": settings.Elsewhere}, "new")
 	l.restart()
 	ticks := 0
 	for _, more := l.e.NextTick(); more; _, more = l.e.NextTick() {
@@ -172,13 +172,13 @@ func changeRosters(t *testing.T, seed uint64) {
 	} else if seed%2 == 0 {
 		l.subscribe(proto.GroupSettings{}, "a")
 	}
-	standing := func() settings.Standing {
+	status := func() settings.DeploymentStatus {
 		return oneOf(r, 0, settings.Pruned, settings.Elsewhere, settings.Elsewhere, settings.Unrouted)
 	}
 	for range 50 {
 		switch l.pass(time.Second); r.IntN(24) {
 		case 0, 1, 2, 3:
-			l.sharedRoute("g", sharing, standings{"a": standing(), "b": standing(), "c": standing()},
+			l.sharedRoute("g", sharing, statuses{"a": status(), "b": status(), "c": status()},
 				oneOf(r, nil, []string{"a"}, []string{"a", "b"})...)
 		case 4:
 			l.subscribe(proto.GroupSettings{}, "b", "")

@@ -24,19 +24,19 @@ import (
 // TestScenarios runs the files of testdata/scenarios: commands and everything they give.
 //
 //	open [unsettled=N] [always=N all=N] [recent=N] [log=BYTES]   a new engine
-//	apply [+DURATION] [wall=DURATION] [intake=N lowest=N]
-//	    one entry; a line per command, "N:" before it is its number in the intake
+//	apply [+DURATION] [wall=DURATION] [session=N lowest=N]
+//	    one entry; a line per command, "N:" before it is its number in the session
 //	    publish TOPIC BODY… [retention=D] [delay=D] [key=K] [deployment=X]
 //	    receive TOPIC GROUP [max=N] [vis=D] [conc=N] [latest] [park]
 //	    byid TOPIC GROUP INDEX.POS [vis=D] [conc=N]
 //	    ack|release TOPIC GROUP OFFSET@EPOCH…    extend … vis=D    nack … [delay=D] [reason=X]
 //	    topicset|topicdelete|purge TOPIC …    group|groupdelete|redrive|drop TOPIC GROUP …
 //	    cancel|move TOPIC ID [delay=D]
-//	    init ID | intake NODE NONCE | tick | shrink NODE EPOCH | expand NODE EPOCH | advance D | level N
+//	    init ID | session NODE NONCE | tick | shrink NODE EPOCH | expand NODE EPOCH | advance D | level N
 //	config NODE…            a configuration; NODE- is a non-voter
 //	checkpoint              restart: lose the memory and replay the log from the last checkpoint
 //	crash                   the same, keeping of the disk only what was synced
-//	park|due|peek|message|group|topic|browse|groups|topics|parked|delayed|delayed-of|story|totals|grant|next|in-sync|state|rows
+//	park|due|peek|message|group|topic|browse|groups|topics|parked|delayed|delayed-of|timeline|totals|grant|next|in-sync|state|rows
 //
 //tier:models
 func TestScenarios(t *testing.T) {
@@ -195,7 +195,7 @@ func (s *scenario) run(d *datadriven.TestData, out *strings.Builder) {
 		fmt.Fprintf(out, "applied %d/%d durable %d/%d cluster %q level %d members %v\n", index, term, e.Durable().Index, e.Durable().Term, e.ClusterID(), e.Level(), e.Members())
 	case "rows":
 		counts := map[string]int{}
-		for _, k := range []byte{store.RowBlock, store.RowByIndex, store.RowByStream, store.RowExpiry, store.RowTopic, store.RowGroup, store.RowChunk, store.RowIntake, store.RowState, store.RowFloor, store.RowKey, store.RowDue, store.RowStaged, store.RowStagedIndex, store.RowStagedExpiry, store.RowPlace, store.RowChange, store.RowKept, store.RowPosting} {
+		for _, k := range []byte{store.RowBlock, store.RowByIndex, store.RowByStream, store.RowExpiry, store.RowTopic, store.RowGroup, store.RowChunk, store.RowSession, store.RowState, store.RowFloor, store.RowKey, store.RowDue, store.RowStaged, store.RowStagedIndex, store.RowStagedExpiry, store.RowDelayedOffsets, store.RowChange, store.RowKept, store.RowPosting} {
 			if err := s.log.e.shard.Store.Scan(k, func(_, _ []byte) error { counts[string(k)]++; return nil }); err != nil {
 				d.Fatalf(s.t, "%v", err)
 			}
@@ -271,9 +271,9 @@ func (s *scenario) query(d *datadriven.TestData, words func(int) []string, arg f
 		if v, ok := arg("from"); ok {
 			q.From = num(v)
 		}
-	case "story":
+	case "timeline":
 		w := words(2)
-		q.Kind, q.Topic, q.ID = proto.QueryStory, w[0], messageID(w[1])
+		q.Kind, q.Topic, q.ID = proto.QueryTimeline, w[0], messageID(w[1])
 	case "grant":
 		w := words(3)
 		q.Kind, q.Topic, q.Group, q.From = proto.QueryGrant, w[0], w[1], num(w[2])
@@ -345,7 +345,7 @@ func (s *scenario) query(d *datadriven.TestData, words func(int) []string, arg f
 		fmt.Fprintf(out, "parked at %s %v error %q\n", s.at(p.ParkedAt), p.Reason, p.Error)
 		s.delivery(&p.Delivery, out)
 	}
-	switch st := a.Story; {
+	switch st := a.Timeline; {
 	case q.Kind == proto.QueryGrant && st != nil:
 		fmt.Fprintf(out, "grant %d count %d\n", a.Next, st.Groups[0].Count)
 	case q.Kind == proto.QueryGrant:
@@ -455,9 +455,9 @@ func (s *scenario) apply(d *datadriven.TestData, arg func(string) (string, bool)
 	if v, ok := arg("wall"); ok {
 		s.log.now.Wall += dur(v).Milliseconds()
 	}
-	intake, lowest := uint64(0), uint64(0)
-	if v, ok := arg("intake"); ok {
-		intake = num(v)
+	session, lowest := uint64(0), uint64(0)
+	if v, ok := arg("session"); ok {
+		session = num(v)
 	}
 	if v, ok := arg("lowest"); ok {
 		lowest = num(v)
@@ -476,7 +476,7 @@ func (s *scenario) apply(d *datadriven.TestData, arg func(string) (string, bool)
 		if _, err := proto.Inspect(raw); err != nil {
 			d.Fatalf(s.t, "%s: %v", line, err)
 		}
-		eb.Add(proto.IntakeID(intake), number, lowest, raw)
+		eb.Add(proto.SessionID(session), number, lowest, raw)
 	}
 	en := logEntry{index: s.log.next(), data: eb.Bytes()}
 	results, err := en.applyTo(s.log.e, &s.log.fx)
@@ -523,8 +523,8 @@ func (s *scenario) result(d *datadriven.TestData, c proto.Command, r *proto.Resu
 	if r.Parked {
 		out.WriteString(" parked")
 	}
-	if r.Intake != 0 {
-		fmt.Fprintf(out, " intake %d", r.Intake)
+	if r.Session != 0 {
+		fmt.Fprintf(out, " session %d", r.Session)
 	}
 	if r.Published.Count > 0 {
 		p := r.Published
@@ -602,9 +602,9 @@ func (s *scenario) command(d *datadriven.TestData, line string) proto.Command {
 	has := func(word string) bool { return slices.Contains(w, word) }
 	switch verb {
 	case "init":
-		return &proto.Init{ClusterID: w[0], Secret: []byte("secret"), Level: uint32(onum("level", 1)), Refound: slices.Contains(w, "refound")}
-	case "intake":
-		return &proto.OpenIntake{Node: proto.NodeID(w[0]), Nonce: num(w[1])}
+		return &proto.Init{ClusterID: w[0], Secret: []byte("secret"), Level: uint32(onum("level", 1)), ForceNew: slices.Contains(w, "force-new")}
+	case "session":
+		return &proto.OpenSession{Node: proto.NodeID(w[0]), Nonce: num(w[1])}
 	case "tick":
 		return &proto.Tick{}
 	case "publish":

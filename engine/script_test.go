@@ -232,12 +232,12 @@ func TestEffectsAndTime(t *testing.T) {
 
 func TestEffectsApplyOnceAndRepeatTheirReply(t *testing.T) {
 	l := openForScripts(t)
-	intake := l.apply(&proto.OpenIntake{Node: "a", Nonce: 1})[0].Intake
+	session := l.apply(&proto.OpenSession{Node: "a", Nonce: 1})[0].Session
 	propose := func(cmds ...proto.Command) []proto.Result {
 		var eb proto.EntryBuilder
 		eb.Reset(feature.Level3, l.now, 0)
 		for i, c := range cmds {
-			eb.Add(intake, uint64(i+1), 1, c.AppendTo(nil))
+			eb.Add(session, uint64(i+1), 1, c.AppendTo(nil))
 		}
 		return l.append(logEntry{data: eb.Bytes()})
 	}

@@ -196,8 +196,8 @@ func TestTwoProtocols(t *testing.T) {
 	}
 }
 
-// TestStoryNamesTheHolder: a story says which consumer has a message, or had it last.
-func TestStoryNamesTheHolder(t *testing.T) {
+// TestTimelineNamesTheHolder: a timeline says which consumer has a message, or had it last.
+func TestTimelineNamesTheHolder(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
 		add := func(ms uint64) proto.MessageID {
 			r := l.do(&proto.StreamAdd{Key: "s", By: proto.AddExplicit, ID: sid(ms, 0), Fields: fieldsOf("v", "x")})
@@ -207,11 +207,11 @@ func TestStoryNamesTheHolder(t *testing.T) {
 		holder := func() string {
 			t.Helper()
 			again()
-			a, err := l.e.Query(proto.Query{Kind: proto.QueryStory, Topic: "s", ID: id})
+			a, err := l.e.Query(proto.Query{Kind: proto.QueryTimeline, Topic: "s", ID: id})
 			if err != nil {
 				t.Fatal(err)
 			}
-			g := a.Story.Groups[0]
+			g := a.Timeline.Groups[0]
 			return fmt.Sprint(g.State, " ", g.Count, " ", g.Consumer)
 		}
 		l.group(&proto.StreamGroup{Op: proto.GroupCreate, Key: "s", Group: "g"})

@@ -435,7 +435,7 @@ func TestStagedWithoutRetention(t *testing.T) {
 			again()
 			l.checkpoint()
 			n := make([]int, 3)
-			for i, kind := range []byte{store.RowStaged, store.RowStagedIndex, store.RowPlace} {
+			for i, kind := range []byte{store.RowStaged, store.RowStagedIndex, store.RowDelayedOffsets} {
 				if err := l.e.shard.Store.Scan(kind, func(_, _ []byte) error { n[i]++; return nil }); err != nil {
 					t.Fatal(err)
 				}

@@ -19,22 +19,22 @@ import (
 	"tercet.dev/tercet/internal/testing/testenv"
 )
 
-// leaderLog is a testLog at feature level 4 that does the leader's part for the commands of one intake.
+// leaderLog is a testLog at feature level 4 that does the leader's part for the commands of one session.
 type leaderLog struct {
 	*testLog
-	intake proto.IntakeID
-	number uint64
+	session proto.SessionID
+	number  uint64
 }
 
 func openLeaderLog(t *testing.T) *leaderLog {
 	l := &leaderLog{testLog: openTest(t, Options{})}
 	t.Cleanup(func() { l.close() })
 	l.initLevel(feature.Level4)
-	l.intake = l.do(&proto.OpenIntake{Node: "n", Nonce: 1}).Intake
+	l.session = l.do(&proto.OpenSession{Node: "n", Nonce: 1}).Session
 	return l
 }
 
-// propose applies one entry: the leader's own commands, and behind them commands of the intake, numbered from first.
+// propose applies one entry: the leader's own commands, and behind them commands of the session, numbered from first.
 func (l *leaderLog) propose(own [][]byte, first uint64, numbered ...[]byte) []proto.Result {
 	var eb proto.EntryBuilder
 	eb.Reset(feature.Level4, l.now, 0)
@@ -42,12 +42,12 @@ func (l *leaderLog) propose(own [][]byte, first uint64, numbered ...[]byte) []pr
 		eb.Add(0, 0, 0, cmd)
 	}
 	for i, cmd := range numbered {
-		eb.Add(l.intake, first+uint64(i), 1, cmd)
+		eb.Add(l.session, first+uint64(i), 1, cmd)
 	}
 	return l.append(logEntry{data: eb.Bytes()})
 }
 
-// submit applies commands of the intake in one entry.
+// submit applies commands of the session in one entry.
 func (l *leaderLog) submit(cmds ...proto.Command) []proto.Result {
 	var encoded [][]byte
 	for _, c := range cmds {
@@ -72,7 +72,7 @@ func (l *leaderLog) add(txn *Transaction, c proto.Command) {
 		l.t.Fatal(err)
 	}
 	l.number++
-	txn.Add(l.intake, l.number, nil, &res)
+	txn.Add(l.session, l.number, nil, &res)
 }
 
 // commit applies a transaction whose requests have the last numbers, and returns their results.
@@ -159,7 +159,7 @@ func TestTransactionEqualsApply(t *testing.T) {
 				}
 			}
 			ours.number++
-			txn.Add(ours.intake, ours.number, nil, &proto.Result{Count: 7})
+			txn.Add(ours.session, ours.number, nil, &proto.Result{Count: 7})
 		}
 		if r.IntN(4) == 0 {
 			txn.Begin()
@@ -266,7 +266,7 @@ func TestStagedTransactionSurvivesRestarts(t *testing.T) {
 	}
 }
 
-func TestHaltKeepsAnIntakeInOrder(t *testing.T) {
+func TestHaltKeepsASessionInOrder(t *testing.T) {
 	l := openLeaderLog(t)
 	l.transact(callOf(manyArguments("sadd big", 30_000, strings.Repeat("m", 200)+"#")))
 	show := func(results []proto.Result) (s string) {
@@ -293,7 +293,7 @@ func TestHaltKeepsAnIntakeInOrder(t *testing.T) {
 	l.calls(0, "get n -> 2")
 	var eb proto.EntryBuilder
 	eb.Reset(feature.Level4, l.now, 0)
-	eb.Add(l.intake, l.number+1, 1, add.AppendTo(nil))
+	eb.Add(l.session, l.number+1, 1, add.AppendTo(nil))
 	results, err := l.e.Apply(l.next(), 2, eb.Bytes(), nil, nil)
 	if err != nil {
 		t.Fatal(err)

@@ -32,8 +32,8 @@ func TestNewestUndelivered(t *testing.T) {
 				}
 			}
 			a, err := l.e.Query(proto.Query{Kind: proto.QueryNewestUndelivered, Topic: "t", Group: "g", Deployment: deployed})
-			if a.Story != nil {
-				got = a.Story.Message.ID
+			if a.Timeline != nil {
+				got = a.Timeline.Message.ID
 			}
 			if err != nil || got != want {
 				t.Fatalf("deployment %q, step %d: %v, %v; want %v", deployed, step, got, err, want)
@@ -41,7 +41,7 @@ func TestNewestUndelivered(t *testing.T) {
 			switch n := r.IntN(4); {
 			case n == 0:
 				l.apply(&proto.Receive{Topic: "t", Group: "g", Deployment: deployed, Max: 1 + r.IntN(6), Visibility: 5 * time.Second})
-			case n == 1 && a.Story != nil:
+			case n == 1 && a.Timeline != nil:
 				l.apply(&proto.ReceiveID{Topic: "t", Group: "g", Deployment: deployed, ID: got, Visibility: 5 * time.Second})
 			default:
 				p := &proto.Publish{Topic: "t"}

@@ -274,11 +274,11 @@ func TestUploadKeys(t *testing.T) {
 	checkLarge(t, l, "g", body)
 }
 
-// TestUploadIntake: an upload ends with the intake it was begun in.
-func TestUploadIntake(t *testing.T) {
+// TestUploadSession: an upload ends with the session it was begun in.
+func TestUploadSession(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	in := l.apply(&proto.OpenIntake{Node: "n1", Nonce: 1})[0].Intake
+	in := l.apply(&proto.OpenSession{Node: "n1", Nonce: 1})[0].Session
 	var eb proto.EntryBuilder
 	eb.Reset(1, l.now, 0)
 	eb.Add(in, 1, 1, (&proto.UploadOpen{Topic: "t"}).AppendTo(nil))
@@ -286,9 +286,9 @@ func TestUploadIntake(t *testing.T) {
 	if r := l.apply(&proto.UploadPart{Upload: id, Data: []byte("x")}); r[0].Code != errs.OK {
 		t.Fatal(r[0].Code)
 	}
-	l.apply(&proto.OpenIntake{Node: "n1", Nonce: 2}) // the node has started anew
+	l.apply(&proto.OpenSession{Node: "n1", Nonce: 2}) // the node has started anew
 	if r := l.apply(&proto.UploadPart{Upload: id, Number: 1, Data: []byte("x")}); r[0].Code != errs.UploadNotFound {
-		t.Fatalf("the upload of a closed intake took a part: %v", r[0].Code)
+		t.Fatalf("the upload of a closed session took a part: %v", r[0].Code)
 	}
 	l.checkpoint()
 	if n := rowCount(t, l.e, store.RowPart, store.RowUpload); n != 0 {

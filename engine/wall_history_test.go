@@ -41,11 +41,11 @@ func TestDatesSurviveAnOutage(t *testing.T) {
 		id             proto.MessageID
 		leased, parked int64
 	}{{released[0], testStart.Wall, testStart.Wall}, {expired[0], testStart.Wall, testStart.Wall + 1000}, {later[0], restarted, restarted}} {
-		a, err := l.e.Query(proto.Query{Kind: proto.QueryStory, Topic: "t", ID: c.id})
+		a, err := l.e.Query(proto.Query{Kind: proto.QueryTimeline, Topic: "t", ID: c.id})
 		if err != nil {
 			t.Fatal(err)
 		}
-		s := a.Story.Groups[0]
+		s := a.Timeline.Groups[0]
 		want(t, "leased, parked, listed", fmt.Sprint(s.LeasedAt, s.ParkedAt, parked.Parked[i].ParkedAt), fmt.Sprint(c.leased, c.parked, c.parked))
 	}
 	since := proto.ParkedFilter{Since: testStart.Wall + (30 * time.Minute).Milliseconds()}

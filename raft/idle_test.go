@@ -36,7 +36,7 @@ func TestAdvanceIsNotSilence(t *testing.T) {
 		}()
 		c.eventually("the receive to park", func() bool { return c.parked() > parked })
 	}
-	ids := make(map[string]proto.IntakeID)
+	ids := make(map[string]proto.SessionID)
 	for _, name := range founders {
 		ids[name] = c.node(name).sessions.ID()
 	}
@@ -67,7 +67,7 @@ func TestClosedSessionIsReopened(t *testing.T) {
 		n := c.node(name)
 		must(t, n, Proposal{Command: publishCommand("before", name)})
 		// What closes a session: another opening of its node, or silence.
-		opening := &proto.OpenIntake{Node: n.id, Nonce: 4711}
+		opening := &proto.OpenSession{Node: n.id, Nonce: 4711}
 		c.eventually("the session to be closed", func() bool { // unless the leader changes
 			closed := make(chan bool, 1)
 			c.node(c.leader()).replica.Service.Urge(opening, func(applied bool) { closed <- applied })

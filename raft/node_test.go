@@ -200,7 +200,7 @@ func TestCopyWithoutLinks(t *testing.T) {
 		}
 		for id, sum := range sums {
 			a, err := c.node("n1").replica.Engine.Query(proto.Query{Kind: proto.QueryVerify, Topic: "t", ID: id})
-			if err != nil || a.Story.CRC != sum {
+			if err != nil || a.Timeline.CRC != sum {
 				t.Fatalf("message %+v in life %d: %v", id, life, err)
 			}
 		}

@@ -86,7 +86,7 @@ func (n *Node) newCall(p Proposal) (*proposal.Call, error) {
 		return nil, err
 	}
 	switch c.Kind() {
-	case proto.CmdInit, proto.CmdOpenIntake, proto.CmdShrink, proto.CmdExpand, proto.CmdLevel, proto.CmdScriptEffects, proto.CmdTransaction,
+	case proto.CmdInit, proto.CmdOpenSession, proto.CmdShrink, proto.CmdExpand, proto.CmdLevel, proto.CmdScriptEffects, proto.CmdTransaction,
 		proto.CmdSetDate:
 		return nil, errs.New(errs.BadRequest, "command kind %d is not for clients", c.Kind())
 	case proto.CmdAdvance:

@@ -181,9 +181,9 @@ func appendTakeover(log *logstore.Store, eng *engine.Engine, last hraft.Log, sel
 	if err := log.SetUint64(replica.CurrentTerm, term); err != nil {
 		return err
 	}
-	refound := &proto.Init{ClusterID: clusterID, Level: eng.Level(), Refound: true}
+	reinit := &proto.Init{ClusterID: clusterID, Level: eng.Level(), ForceNew: true}
 	var eb proto.EntryBuilder
-	cmd := refound.AppendTo(nil)
+	cmd := reinit.AppendTo(nil)
 	eb.Reset(eng.Level(), eng.Stamp(), len(cmd)+proto.EntryOverhead)
 	eb.Add(0, 0, 0, cmd)
 	if voters > 1 {

@@ -12,8 +12,8 @@ import (
 const policyEvery = 25 * time.Millisecond
 
 // keepAliveEvery is how long a client session may be idle before the node sends a keep-alive command. The cluster closes a session
-// after limits.IntakeSilenceMax.
-const keepAliveEvery = limits.IntakeSilenceMax / 5
+// after limits.SessionSilenceMax.
+const keepAliveEvery = limits.SessionSilenceMax / 5
 
 // tick runs the node's periodic checks, and runs them early when a peer connection comes up or is refused.
 func (n *Node) tick() {

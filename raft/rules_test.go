@@ -151,15 +151,15 @@ func TestRuleOfOpening(t *testing.T) {
 			c := ruled(t, func(cfg *Config) { cfg.test.noCommitWait = true })
 			next := c.node("n2")
 			// It stands still when it has applied the first message, and before it applies the second.
-			standing, release := make(chan struct{}), make(chan struct{})
-			stand, goOn := sync.OnceFunc(func() { close(standing) }), sync.OnceFunc(func() { close(release) })
+			stopped, release := make(chan struct{}), make(chan struct{})
+			stand, goOn := sync.OnceFunc(func() { close(stopped) }), sync.OnceFunc(func() { close(release) })
 			t.Cleanup(goOn)
 			next.OnKeys(func([]string) {
 				stand()
 				<-release
 			})
 			must(t, c.node("n1"), Proposal{Command: publishCommand("t", "first")})
-			<-standing
+			<-stopped
 			must(t, c.node("n1"), Proposal{Command: publishCommand("t", "second")})
 			c.elect("n2", "n3")
 			if !kept {

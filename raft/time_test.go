@@ -196,7 +196,7 @@ func TestCommandsThatAreNotForClients(t *testing.T) {
 	n := c.node(c.leader())
 	before := n.Status().AppliedIndex
 	for _, cmd := range []proto.Command{
-		&proto.Init{ClusterID: "x"}, &proto.OpenIntake{Node: "n1.x"}, &proto.Shrink{Node: n.id}, &proto.Expand{Node: n.id},
+		&proto.Init{ClusterID: "x"}, &proto.OpenSession{Node: "n1.x"}, &proto.Shrink{Node: n.id}, &proto.Expand{Node: n.id},
 	} {
 		_, err := n.Propose(testContext(t), Proposal{Command: cmd.AppendTo(nil)})
 		if e := errs.From(err); err == nil || e.Code != errs.BadRequest {

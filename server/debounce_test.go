@@ -13,7 +13,7 @@ func debounceHeaders(more ...string) []string {
 	return append([]string{wire.HeaderDelay, "3600", wire.HeaderDebounceKey, "k"}, more...)
 }
 
-func (m manager) timeline(id string) (s wire.Story) {
+func (m manager) timeline(id string) (s wire.Timeline) {
 	m.do(200, "GET", "/v1/topics/t/messages/"+id, "", &s)
 	return s
 }

@@ -96,14 +96,14 @@ func TestLargeMessages(t *testing.T) {
 					t.Fatalf("%d bytes as %s: %d messages", n, form, len(got))
 				}
 			}
-			var s wire.Story
+			var s wire.Timeline
 			waitFor(t, func() bool {
-				s = wire.Story{}
+				s = wire.Timeline{}
 				m.do(200, "GET", "/v1/topics/"+topic+"/messages/"+sent.MessageID+"?verify=true", "", &s)
 				return s.Verified != nil && *s.Verified
 			})
 			if s.Bytes != n {
-				t.Errorf("%d bytes: story %+v", n, s)
+				t.Errorf("%d bytes: timeline %+v", n, s)
 			}
 			var page wire.Messages
 			m.do(200, "GET", "/v1/topics/"+topic+"/messages", "", &page)

@@ -123,9 +123,9 @@ func TestManageTopics(t *testing.T) {
 		t.Errorf("after the purge: %+v", g)
 	}
 	id := sendMessage(t, base, "orders", []byte("3"))
-	var story wire.Story
-	m.do(200, "GET", "/v1/topics/orders/messages/"+id, "", &story)
-	if got := lifetime(t, story); got != time.Hour {
+	var timeline wire.Timeline
+	m.do(200, "GET", "/v1/topics/orders/messages/"+id, "", &timeline)
+	if got := lifetime(t, timeline); got != time.Hour {
 		t.Errorf("the topic's default retention gives %s", got)
 	}
 	m.do(204, "DELETE", "/v1/topics/orders", "", nil)
@@ -140,12 +140,12 @@ func TestManageTopics(t *testing.T) {
 }
 
 // lifetime is how long a message lives.
-func lifetime(t testing.TB, s wire.Story) time.Duration {
+func lifetime(t testing.TB, s wire.Timeline) time.Duration {
 	t.Helper()
 	from, err1 := time.Parse(time.RFC3339Nano, s.PublishedAt)
 	to, err2 := time.Parse(time.RFC3339Nano, s.ExpiresAt)
 	if err1 != nil || err2 != nil {
-		t.Fatalf("story %+v", s)
+		t.Fatalf("timeline %+v", s)
 	}
 	return to.Sub(from)
 }
@@ -440,11 +440,11 @@ func TestVerifyWaitsForFollowers(t *testing.T) {
 		if n := asked.Add(1); n > 1 && n < 6 {
 			return proto.Answer{}, errs.Of(errs.MessageNotFound)
 		}
-		return proto.Answer{Story: &proto.Story{Bytes: 5, CRC: 1}}, nil
+		return proto.Answer{Timeline: &proto.Timeline{Bytes: 5, CRC: 1}}, nil
 	}}
 	_, base := start(t, Options{Backend: clusterOf(backend)})
 	id := proto.NewSealer(fakeSecret).MessageID(proto.MessageID{Index: 7})
-	var s wire.Story
+	var s wire.Timeline
 	manager{t, base}.do(200, "GET", "/v1/topics/orders/messages/"+id+"?verify=true", "", &s)
 	if s.Verified == nil || !*s.Verified || len(s.Zones) != 3 {
 		t.Errorf("verified %v: %+v", s.Verified, s.Zones)
@@ -459,7 +459,7 @@ func TestVerifyReadsDisks(t *testing.T) {
 	_, base := start(t, Options{Backend: nodes[0]})
 	for _, body := range [][]byte{bytes.Repeat([]byte("small"), 100), patternBytes(9, 2<<20)} {
 		id := sendMessage(t, base, "orders", body)
-		verify := func() (s wire.Story) {
+		verify := func() (s wire.Timeline) {
 			manager{t, base}.do(200, "GET", "/v1/topics/orders/messages/"+id+"?verify=true", "", &s)
 			return s
 		}
@@ -505,8 +505,8 @@ func damage(t *testing.T, node string, what []byte) {
 	}
 }
 
-// TestStory tells what became of messages, from every node, and what each zone holds of them.
-func TestStory(t *testing.T) {
+// TestTimeline tells what became of messages, from every node, and what each zone holds of them.
+func TestTimeline(t *testing.T) {
 	t.Parallel()
 	nodes := nodetest.Start(t, 3)
 	_, base := start(t, Options{Backend: nodes[0], VirtualClock: true})
@@ -517,10 +517,10 @@ func TestStory(t *testing.T) {
 	expect(t, call(t, "DELETE", lease(base, "orders", "a", got[0].head["vqs-receipt-handle"]), nil), 204, "")
 	bodiesOf(t, base, "orders", "c", wire.HeaderVisibility, "0") // a peek makes no group
 	for _, b := range []string{base, other} {
-		var s wire.Story
+		var s wire.Timeline
 		manager{t, b}.do(200, "GET", "/v1/topics/orders/messages/"+id+"?verify=true", "", &s)
 		if s.MessageID != id || s.Topic != "orders" || s.State != "visible" || s.Bytes != 5 || s.CRC32C != "9a71bb4c" || s.ContentType != "text/plain" || s.Headers["traceparent"] == "" || lifetime(t, s) != 24*time.Hour {
-			t.Errorf("story %+v", s)
+			t.Errorf("timeline %+v", s)
 		}
 		if len(s.Groups) != 2 || s.Groups[0].Group != "a" || s.Groups[0].State != "acknowledged" || s.Groups[0].Deliveries != 1 ||
 			s.Groups[0].Consumer != proto.HTTPConsumer || s.Groups[0].By != "127.0.0.1" || s.Groups[1].By != "127.0.0.1" || s.Groups[0].LeasedAt == "" || s.Groups[0].LeasedUntil == "" || s.Groups[1].State != "leased" || s.Groups[1].Deliveries != 1 || s.Groups[1].LeasedUntil == "" {
@@ -539,7 +539,7 @@ func TestStory(t *testing.T) {
 	if err := nodes[1].Close(); err != nil {
 		t.Fatal(err)
 	}
-	var s wire.Story
+	var s wire.Timeline
 	waitFor(t, func() bool {
 		r := call(t, "GET", base+"/v1/topics/orders/messages/"+id+"?verify=true", nil)
 		return r.status == 200 && json.Unmarshal(r.body, &s) == nil
@@ -617,10 +617,10 @@ func TestDelayed(t *testing.T) {
 	if len(page.Messages) != 3 || page.Messages[0].MessageID != ids["a"] || string(page.Messages[2].Body) != "c" {
 		t.Fatalf("delayed: %+v", page)
 	}
-	var s wire.Story
+	var s wire.Timeline
 	m.do(200, "GET", "/v1/topics/orders/messages/"+ids["c"], "", &s)
 	if s.State != "delayed" || s.VisibleAt <= s.PublishedAt {
-		t.Errorf("story %+v", s)
+		t.Errorf("timeline %+v", s)
 	}
 	m.do(204, "PATCH", "/v1/topics/orders/messages/"+ids["c"], `{"delaySeconds":30}`, nil)
 	m.do(204, "DELETE", "/v1/topics/orders/messages/"+ids["b"], "", nil)

@@ -165,7 +165,7 @@ func fmtParameters(doc spec, list any) (out string) {
 var wireDocuments = []any{
 	wire.Error{}, wire.Node{}, wire.Cluster{}, wire.ClusterNode{}, wire.CatchUp{}, wire.Member{}, wire.Zones{}, wire.DeclareLost{}, wire.DeclaredLost{}, wire.Scrubs{}, wire.NodeScrub{}, wire.ScrubPass{}, wire.Repair{}, wire.Advance{}, wire.Topics{}, wire.Topic{}, wire.Groups{}, wire.Group{},
 	wire.Messages{}, wire.BrowsedMessage{}, wire.TopicSettings{}, wire.TopicRetention{}, wire.GroupSettings{}, wire.GroupRates{}, wire.GroupKeys{}, wire.GroupKey{}, wire.Start{}, wire.NewGroup{}, wire.Parked{},
-	wire.ParkedMessage{}, wire.ParkedChange{}, wire.ParkedChanged{}, wire.Cancel{}, wire.Cancelled{}, wire.Move{}, wire.Story{}, wire.GroupStory{}, wire.ZoneCopy{}, wire.Tokens{}, wire.Token{}, wire.TokenLimits{}, wire.NewToken{}, wire.CreatedToken{},
+	wire.ParkedMessage{}, wire.ParkedChange{}, wire.ParkedChanged{}, wire.Cancel{}, wire.Cancelled{}, wire.Move{}, wire.Timeline{}, wire.GroupTimeline{}, wire.ZoneCopy{}, wire.Tokens{}, wire.Token{}, wire.TokenLimits{}, wire.NewToken{}, wire.CreatedToken{},
 	wire.Sent{}, wire.SentHeld{}, wire.Hold{}, wire.Batch{}, wire.BatchResult{}, wire.Message{}, wire.Extend{}, wire.Leases{}, wire.Settled{}, wire.SettleFailure{},
 }
 
@@ -176,8 +176,9 @@ func TestOpenAPISchemas(t *testing.T) {
 	seen := map[string]bool{"Role": true, "Scopes": true, "Name": true, "Frames": true, "MessageHeaders": true}
 	for _, d := range wireDocuments {
 		typ := reflect.TypeOf(d)
-		seen[typ.Name()] = true
-		compareSchema(t, doc.Components.Schemas[typ.Name()], typ)
+		name := strings.Replace(typ.Name(), "Timeline", "Story", 1) // generated clients have the schemas' names
+		seen[name] = true
+		compareSchema(t, doc.Components.Schemas[name], typ)
 	}
 	// What is changed may be left out, so the same members are all optional there.
 	for change, whole := range map[string]string{"TopicChange": "TopicSettings", "GroupChange": "GroupSettings"} {

@@ -125,7 +125,7 @@ func (x *exchange) writeSent(reply raft.Reply, buf []byte) []byte {
 	}
 	stored := reply.Published.ID(0)
 	id := sealer.MessageID(stored)
-	if w, ok := x.W.(*httpconn.Response); ok && w.Untouched() && reply.Worth == "" && stored.Kind != proto.KindDuplicate {
+	if w, ok := x.W.(*httpconn.Response); ok && w.Untouched() && reply.Durability == "" && stored.Kind != proto.KindDuplicate {
 		x.s.metrics.published(reply.Zones, int(reply.Published.Count))
 		w.Created(reply.Published.Index, reply.Term, reply.Zones, id, x.RequestID())
 		return buf
@@ -197,8 +197,8 @@ func (x *exchange) recordPublish(reply raft.Reply, more int) headerSetter {
 // further headers.
 func (x *exchange) setDurability(reply raft.Reply, more int) headerSetter {
 	out := headerSetter{h: x.W.Header(), values: make([]string, 0, 3+more)}
-	if reply.Worth != "" {
-		out.set(wire.HeaderDurability, reply.Worth)
+	if reply.Durability != "" {
+		out.set(wire.HeaderDurability, reply.Durability)
 	} else {
 		out.set(wire.HeaderZones, strconv.Itoa(reply.Zones))
 		out.set(wire.HeaderPosition, strconv.FormatUint(reply.Published.Index, 10))

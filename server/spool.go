@@ -223,7 +223,7 @@ func (x *exchange) storeInSteps(b *batch, src source, require raft.Require) *err
 		case e == nil:
 			most = min(2*most, len(b.messages))
 			x.s.metrics.published(reply.Zones, int(reply.Published.Count))
-			if at == 0 || reply.Zones <= weakest.Zones && reply.Worth <= weakest.Worth { // the levels of one gateway sort by name
+			if at == 0 || reply.Zones <= weakest.Zones && reply.Durability <= weakest.Durability { // the levels of one gateway sort by name
 				weakest = reply
 			}
 			e = b.record(&reply, n)

@@ -407,7 +407,7 @@ func (l *life) keep(s *Shard) error {
 	}
 	l.names++
 	name := filepath.Join(keptDir, fmt.Sprint(l.names))
-	segment, offset, err := s.Place(index, 0, name)
+	segment, offset, err := s.Link(index, 0, name)
 	if err != nil {
 		return err
 	}
@@ -611,7 +611,7 @@ func TestKeepingNeedsCountedNames(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := s.Place(1, 0, filepath.Join(keptDir, "1")); !errors.Is(err, errors.ErrUnsupported) {
+	if _, _, err := s.Link(1, 0, filepath.Join(keptDir, "1")); !errors.Is(err, errors.ErrUnsupported) {
 		t.Errorf("a segment is kept: %v", err)
 	}
 	if names, err := d.List(keptDir); err != nil || len(names) > 0 {
@@ -658,7 +658,7 @@ func TestKeptWhenLetGo(t *testing.T) {
 	write(1)
 	slow.before = goOn
 	name := filepath.Join(keptDir, "1")
-	_, offset, err := s.Place(1, 0, name)
+	_, offset, err := s.Link(1, 0, name)
 	must(t, err)
 	goOn()
 	if w.freed.Load() < 2 {
@@ -669,7 +669,7 @@ func TestKeptWhenLetGo(t *testing.T) {
 	}
 	before, err := w.Space()
 	must(t, err)
-	_, _, err = s.Place(next-1, 0, filepath.Join(keptDir, "2"))
+	_, _, err = s.Link(next-1, 0, filepath.Join(keptDir, "2"))
 	must(t, err)
 	if after, err := w.Space(); err != nil || after.Reserve != before.Reserve+w.opts.SegmentSize {
 		t.Errorf("with another segment that is kept the reserve is %d, %v, before %d", after.Reserve, err, before.Reserve)

@@ -415,7 +415,7 @@ func (k *preallocator) recycle() error {
 			left = append(left, freed[i:]...)
 			return fmt.Errorf("stat %s: %w", seg.path, err)
 		}
-		// Delete the freed segment unless it can be reused. Its hard link count cannot rise after this check, because Shard.Place links
+		// Delete the freed segment unless it can be reused. Its hard link count cannot rise after this check, because Shard.Link links
 		// only segments that the log still holds.
 		if links != 1 || seg.damaged.Load() || seg.size != k.w.opts.SegmentSize || !k.poolHasRoom() {
 			if err := k.w.fs.Remove(seg.path); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -475,7 +475,7 @@ func (k *preallocator) trim() error {
 	return nil
 }
 
-// adopt removes a hard link to a segment, which Shard.Place created for the caller. If it was the file's last link, the file may join the
+// adopt removes a hard link to a segment, which Shard.Link created for the caller. If it was the file's last link, the file may join the
 // pool of spare segments instead. A power loss may restore the link, which is harmless because the caller no longer refers to it.
 func (k *preallocator) adopt(path string) error {
 	if k.poolHasRoom() && k.reusable(path) {

@@ -119,11 +119,11 @@ func (s *Shard) Get(index uint64, e *Entry) error {
 	}
 }
 
-// Place returns the segment number of a durable entry and the file offset of its data, so that the caller can keep the data without copying
-// it. have is the number of the segment to which the caller already has a hard link. If the entry is in another segment, Place creates a
+// Link returns the segment number of a durable entry and the file offset of its data, so that the caller can keep the data without copying
+// it. have is the number of the segment to which the caller already has a hard link. If the entry is in another segment, Link creates a
 // hard link to it at the path link, which must be on the same file system. A linked file is never overwritten. The caller must sync link's
 // directory before it truncates the log.
-func (s *Shard) Place(index, have uint64, link string) (segment uint64, offset int64, err error) {
+func (s *Shard) Link(index, have uint64, link string) (segment uint64, offset int64, err error) {
 	s.mu.RLock()
 	if index < s.first || index >= s.next {
 		s.mu.RUnlock()
@@ -149,7 +149,7 @@ func (s *Shard) Place(index, have uint64, link string) (segment uint64, offset i
 	return loc.seg.id, int64(loc.off) + recordHeaderSize, nil
 }
 
-// Recycle removes a hard link that Place created, possibly before a restart. If it was the file's last link, the file may be reused as a
+// Recycle removes a hard link that Link created, possibly before a restart. If it was the file's last link, the file may be reused as a
 // segment.
 func (s *Shard) Recycle(name string) error { return s.w.prealloc.adopt(name) }
 

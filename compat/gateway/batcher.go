@@ -188,7 +188,7 @@ func (d *dedicated) release() {
 
 // sendBatch sends a batch and its WAIT in one pipeline, and sets each job's result.
 func (l *publishBatchers) sendBatch(conn *dedicated, batch []*batchJob) {
-	durability := Worth{Timeout: l.g.o.Worth.Timeout}
+	durability := Durability{Timeout: l.g.o.Durability.Timeout}
 	ctx := context.WithoutCancel(batch[0].ctx) // one caller's cancellation must not fail the whole batch
 	cmds := make([]valkey.Completed, 0, len(batch)+2)
 	c := conn.get(ctx, batch[0].client, l.g.o.Target.IAM)
@@ -231,11 +231,11 @@ func (l *publishBatchers) sendBatch(conn *dedicated, batch []*batchJob) {
 	} else {
 		copies, waitErr = results[last].AsInt64()
 	}
-	if waitErr == nil && int(copies) < l.g.o.Worth.Replicas || waitRefused(waitErr) {
+	if waitErr == nil && int(copies) < l.g.o.Durability.Replicas || waitRefused(waitErr) {
 		l.lastShortage.Store(time.Now().Unix())
 	}
 	// The replica may have left since it was counted. The publishes then have all the copies that they can get.
-	alone := waitErr == nil && copies == 0 && durability.Replicas > 0 && l.g.o.Worth.AnyReplica && l.replicasHaveLeft(ctx, conn, batch[0].topic)
+	alone := waitErr == nil && copies == 0 && durability.Replicas > 0 && l.g.o.Durability.AnyReplica && l.replicasHaveLeft(ctx, conn, batch[0].topic)
 	broken := false
 	for i, j := range batch {
 		j.err = j.parseReply(results[i])

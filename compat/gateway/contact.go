@@ -36,7 +36,7 @@ func (c *Contact) Fields() []string { return c.o.Fields }
 
 // Produce implements contact.Store.
 func (c *Contact) Produce(ctx context.Context, m contact.Message) (id string, stored raft.Reply, err error) {
-	job := &publishJob{topic: c.o.Stream, durability: c.g.o.Worth, add: append([]string{"MAXLEN", "~", strconv.FormatUint(c.o.Keep, 10), "*"}, m...)}
+	job := &publishJob{topic: c.o.Stream, durability: c.g.o.Durability, add: append([]string{"MAXLEN", "~", strconv.FormatUint(c.o.Keep, 10), "*"}, m...)}
 	if stored, err = c.g.store(ctx, job, false); err != nil {
 		return "", stored, err
 	}

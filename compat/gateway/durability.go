@@ -12,9 +12,9 @@ import (
 	"github.com/valkey-io/valkey-go"
 )
 
-// Worth holds the durability settings of a gateway: what must have stored a message, in addition to the primary's memory, before its
+// Durability says what must have stored a message, in addition to the primary's memory, before its
 // publish is acknowledged.
-type Worth struct {
+type Durability struct {
 	// Replicas is how many replicas must have the message in memory (WAIT).
 	Replicas int
 	// AnyReplica waits for one replica while one is connected and WAIT works. It promises nothing, so it raises no Level.
@@ -45,7 +45,7 @@ const (
 )
 
 // Level returns the durability that these settings give.
-func (w Worth) Level() Level {
+func (w Durability) Level() Level {
 	switch {
 	case w.MultiAZLog:
 		return Level{rank: rankMultiAZ}
@@ -144,7 +144,7 @@ func (r Report) Allows(want Level) error {
 }
 
 // Probe connects to an upstream and reports its properties and the durability of a publish to it.
-func Probe(ctx context.Context, t Target, w Worth, reading Reading) (Report, error) {
+func Probe(ctx context.Context, t Target, w Durability, reading Reading) (Report, error) {
 	c, err := t.Dial()
 	if err != nil {
 		return Report{}, err
@@ -157,7 +157,7 @@ func Probe(ctx context.Context, t Target, w Worth, reading Reading) (Report, err
 	return r, err
 }
 
-func probe(ctx context.Context, c valkey.Client, t Target, w Worth) (Report, error) {
+func probe(ctx context.Context, c valkey.Client, t Target, w Durability) (Report, error) {
 	r := Report{TLS: t.TLS != nil, Level: w.Level()}
 	one, info := c, ""
 	err := anyServer(c, func(c valkey.Client) (err error) {
@@ -340,7 +340,7 @@ func fewestReplicas(ctx context.Context, c valkey.Client, asked string) (fewest 
 
 // requiredRules returns the ACL rules that the gateway's user needs. WAITAOF is included only if needed, because a server without it
 // rejects a rule that names it.
-func requiredRules(w Worth) string {
+func requiredRules(w Durability) string {
 	s := "+@stream +@sortedset +@hash +@string +@scripting +@connection +info +time " + clusterRules + " +wait"
 	if w.Fsync {
 		s += " +waitaof"
@@ -349,7 +349,7 @@ func requiredRules(w Worth) string {
 }
 
 // probeError wraps the failure of a command that the probe cannot do without.
-func probeError(command string, err error, w Worth) error {
+func probeError(command string, err error, w Durability) error {
 	if err != nil && strings.HasPrefix(err.Error(), "NOPERM") {
 		return fmt.Errorf("the user may not call %s (%w): add to its access string %s", command, err, requiredRules(w))
 	}
@@ -382,7 +382,7 @@ const noScript = "0000000000000000000000000000000000000000"
 
 // checkCommands runs each required command on the probe key and adds the forbidden ones to r.Refused. It returns the unknown commands,
 // which include those that a managed service blocks, and whether access to the key was denied.
-func (r *Report) checkCommands(ctx context.Context, c valkey.Client, w Worth) (unknown []string, keys bool) {
+func (r *Report) checkCommands(ctx context.Context, c valkey.Client, w Durability) (unknown []string, keys bool) {
 	commands := slices.Clone(requiredCommands)
 	if w.Replicas > 0 || w.Fsync {
 		commands = append(commands, waitCommand)

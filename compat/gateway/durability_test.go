@@ -21,7 +21,7 @@ import (
 	"tercet.dev/tercet/internal/testing/testenv"
 )
 
-// TestDurabilityIsTold publishes with and without replicas: every answer says what the publish is worth, and what is not worth enough is no success.
+// TestDurabilityIsTold publishes with and without replicas: every answer reports its durability, and too little of it is no success.
 func TestDurabilityIsTold(t *testing.T) {
 	testenv.Integration(t)
 	r := redistest.Start(t)
@@ -30,13 +30,13 @@ func TestDurabilityIsTold(t *testing.T) {
 		!strings.Contains(err.Error(), "upstream is memory, and replicas=1 is required") {
 		t.Errorf("a gateway that gives less than is required: %v", err)
 	}
-	plain := open(t, Options{Target: target, Worth: Worth{Timeout: time.Minute}})
+	plain := open(t, Options{Target: target, Durability: Durability{Timeout: time.Minute}})
 	form := []string{"POST", "/api/messages/produce", `{"name": "John Doe", "email": "john@example.com", "message": "Hello!"}`}
 	tell := func(a *api, want string, request []string, headers ...string) {
 		t.Helper()
 		got := a.call(request[0], request[1], request[2], headers...)
 		if durability := got.head.Get("Tercet-Durability"); got.status/100 != 2 || durability != want {
-			t.Errorf("%s %v: %d %s, worth %q, want %q", request[1], headers, got.status, got.body, durability, want)
+			t.Errorf("%s %v: %d %s, durability %q, want %q", request[1], headers, got.status, got.body, durability, want)
 		}
 	}
 	send := []string{"POST", "/api/v3/topic/t", "x"}
@@ -56,7 +56,7 @@ func TestDurabilityIsTold(t *testing.T) {
 	})
 	tell(plain, "memory", send)
 	tell(plain, "replicas=1", send, "Tercet-Durability", "all")
-	waiting := open(t, Options{Target: target, Worth: Worth{Replicas: 1, Timeout: 30 * time.Second}, Require: Level{rankReplicas, 1}})
+	waiting := open(t, Options{Target: target, Durability: Durability{Replicas: 1, Timeout: 30 * time.Second}, Require: Level{rankReplicas, 1}})
 	tell(waiting, "replicas=1", send)
 	tell(waiting, "replicas=1", batch, multipart...)
 	tell(waiting, "replicas=1", form)
@@ -67,7 +67,7 @@ func TestDurabilityIsTold(t *testing.T) {
 		t.Errorf("a replica in an unknown zone counts as %d zones, %v", stored.Zones, err)
 	}
 
-	hasty := open(t, Options{Target: target, Worth: Worth{Replicas: 1, Timeout: 2 * time.Second}})
+	hasty := open(t, Options{Target: target, Durability: Durability{Replicas: 1, Timeout: 2 * time.Second}})
 	replica.Kill()
 	testenv.Until(t, "the replica's end", func() error {
 		if !strings.Contains(r.Do("INFO", "replication"), "connected_slaves:0") {
@@ -92,7 +92,7 @@ func TestReplicaGone(t *testing.T) {
 	first := redistest.Start(t)
 	second := redistest.Replica(t, first)
 	e := faultproxy.New(t, first.Addr())
-	a := open(t, Options{Target: Target{Addr: e.Addr(), Mode: Single}, Worth: Worth{Replicas: 1, Timeout: time.Second}})
+	a := open(t, Options{Target: Target{Addr: e.Addr(), Mode: Single}, Durability: Durability{Replicas: 1, Timeout: time.Second}})
 	second.Do("REPLICAOF", "NO", "ONE")
 	testenv.Until(t, "the replica to leave", func() error {
 		if !strings.Contains(first.Do("INFO", "replication"), "connected_slaves:0") {
@@ -129,7 +129,7 @@ func TestIdleBatcher(t *testing.T) {
 	r := redistest.Start(t)
 	redistest.Replica(t, r)
 	e := faultproxy.New(t, r.Addr())
-	a := open(t, Options{Target: Target{Addr: e.Addr(), Mode: Single}, Worth: Worth{Replicas: 1, Timeout: 30 * time.Second}})
+	a := open(t, Options{Target: Target{Addr: e.Addr(), Mode: Single}, Durability: Durability{Replicas: 1, Timeout: 30 * time.Second}})
 	a.send("t", "x")
 	used := time.Now()
 	e.Cut()
@@ -148,10 +148,10 @@ func TestStartWithoutReplica(t *testing.T) {
 	r := redistest.Start(t)
 	target := Target{Addr: r.Addr(), Mode: Single}
 	open(t, Options{Target: target}).send("t", "x")
-	if _, err := Open(t.Context(), Options{Target: target, Worth: Worth{Replicas: 1}, Require: Level{rankReplicas, 1}}); err == nil || !strings.Contains(err.Error(), "replicas=1 is required") {
+	if _, err := Open(t.Context(), Options{Target: target, Durability: Durability{Replicas: 1}, Require: Level{rankReplicas, 1}}); err == nil || !strings.Contains(err.Error(), "replicas=1 is required") {
 		t.Errorf("a gateway that must have the replica: %v", err)
 	}
-	a := open(t, Options{Target: target, Worth: Worth{Replicas: 1}})
+	a := open(t, Options{Target: target, Durability: Durability{Replicas: 1}})
 	a.ack(204, "t", "g", a.one("t", "g", "x").Receipt)
 	if got := a.call("POST", "/api/v3/topic/t", "y"); got.status != 429 || r.Do("XLEN", "t") != "1" {
 		t.Errorf("a publish: %d %s", got.status, got.body)
@@ -171,13 +171,13 @@ func TestFsyncIsTold(t *testing.T) {
 		}
 		return args
 	})
-	a := open(t, Options{Target: Target{Addr: f.Addr(), Mode: Single}, Worth: Worth{Fsync: true}, Require: Level{rankFsync, 0}})
+	a := open(t, Options{Target: Target{Addr: f.Addr(), Mode: Single}, Durability: Durability{Fsync: true}, Require: Level{rankFsync, 0}})
 	if got := a.call("POST", "/api/v3/topic/t", "x"); got.status/100 == 2 || !strings.Contains(got.body, "outcome_unknown") || !strings.Contains(got.body, "the primary did not have it on disk") {
 		t.Errorf("a publish that is not synced: %d %s", got.status, got.body)
 	}
 	synced.Store(1)
 	if got := a.status(201, a.call("POST", "/api/v3/topic/t", "x")); got.head.Get("Tercet-Durability") != "fsync=1" {
-		t.Errorf("worth %q, want fsync=1", got.head.Get("Tercet-Durability"))
+		t.Errorf("durability %q, want fsync=1", got.head.Get("Tercet-Durability"))
 	}
 }
 
@@ -204,12 +204,12 @@ func TestOrderOfWaits(t *testing.T) {
 		}
 		return args
 	})
-	a := open(t, Options{Target: Target{Addr: f.Addr(), Mode: Single}, Worth: Worth{Replicas: 1, Fsync: true}, Require: Level{rankFsync, 1}})
+	a := open(t, Options{Target: Target{Addr: f.Addr(), Mode: Single}, Durability: Durability{Replicas: 1, Fsync: true}, Require: Level{rankFsync, 1}})
 	mu.Lock()
 	sent = nil
 	mu.Unlock()
 	if got := a.status(201, a.call("POST", "/api/v3/topic/t", "x")); got.head.Get("Tercet-Durability") != "fsync=2" {
-		t.Errorf("worth %q, want fsync=2", got.head.Get("Tercet-Durability"))
+		t.Errorf("durability %q, want fsync=2", got.head.Get("Tercet-Durability"))
 	}
 	mu.Lock()
 	defer mu.Unlock()
@@ -259,7 +259,7 @@ func TestMultiAZLog(t *testing.T) {
 		{secured, without(1), "needs Valkey 9.0"}, {secured, without(3), "needs cluster mode"}, {plain, durable, "needs TLS"},
 	} {
 		says(c.info...)
-		report, err := Probe(t.Context(), c.at, Worth{MultiAZLog: true}, Reading{})
+		report, err := Probe(t.Context(), c.at, Durability{MultiAZLog: true}, Reading{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -268,7 +268,7 @@ func TestMultiAZLog(t *testing.T) {
 		}
 	}
 	says(without(4)...)
-	if report, err := Probe(t.Context(), secured, Worth{MultiAZLog: true}, Reading{}); err != nil || report.Allows(Level{rank: rankMultiAZ}) != nil {
+	if report, err := Probe(t.Context(), secured, Durability{MultiAZLog: true}, Reading{}); err != nil || report.Allows(Level{rank: rankMultiAZ}) != nil {
 		t.Errorf("while the replica is away: %v, %v", report.Problems, err)
 	}
 	says(durable...)
@@ -276,13 +276,13 @@ func TestMultiAZLog(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	a := open(t, Options{Target: secured, Worth: Worth{MultiAZLog: true}, Require: required})
+	a := open(t, Options{Target: secured, Durability: Durability{MultiAZLog: true}, Require: required})
 	for _, headers := range [][]string{nil, {"Tercet-Durability", "all"}} {
 		if got := a.status(201, a.call("POST", "/api/v3/topic/t", "x", headers...)); got.head.Get("Tercet-Durability") != "multi-az-log" {
-			t.Errorf("worth %q, want multi-az-log", got.head.Get("Tercet-Durability"))
+			t.Errorf("durability %q, want multi-az-log", got.head.Get("Tercet-Durability"))
 		}
 	}
-	if _, err := Open(t.Context(), Options{Target: secured, Worth: Worth{Replicas: 1}, Require: required}); err == nil || !strings.Contains(err.Error(), "multi-az-log is required") {
+	if _, err := Open(t.Context(), Options{Target: secured, Durability: Durability{Replicas: 1}, Require: required}); err == nil || !strings.Contains(err.Error(), "multi-az-log is required") {
 		t.Errorf("a gateway that does not declare what is required: %v", err)
 	}
 }
@@ -328,7 +328,7 @@ func TestBlockedCommand(t *testing.T) {
 	})
 	target := Target{Addr: f.Addr(), Mode: Single}
 	for replicas, want := range map[int]string{0: "", 1: "the server does not know WAIT"} {
-		report, err := Probe(t.Context(), target, Worth{Replicas: replicas}, Reading{})
+		report, err := Probe(t.Context(), target, Durability{Replicas: replicas}, Reading{})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -25,7 +25,7 @@ func TestClusterAccessString(t *testing.T) {
 	t.Parallel()
 	shards := redistest.Cluster(t, 2)
 	for _, s := range shards {
-		s.Do(append([]string{"ACL", "SETUSER", "app", "on", ">secret", "~*"}, strings.Fields(requiredRules(Worth{}))...)...)
+		s.Do(append([]string{"ACL", "SETUSER", "app", "on", ">secret", "~*"}, strings.Fields(requiredRules(Durability{}))...)...)
 		s.Do("ACL", "SETUSER", "blind", "on", ">secret", "~*", "+@all", "-cluster")
 	}
 	target := func(user string, mode Mode) Target {
@@ -38,7 +38,7 @@ func TestClusterAccessString(t *testing.T) {
 		a.one(topic, "g", "x")
 	}
 	for _, mode := range []Mode{Auto, Cluster} {
-		if _, err := Probe(t.Context(), target("blind", mode), Worth{}, Reading{}); err == nil || !strings.Contains(err.Error(), clusterRules) {
+		if _, err := Probe(t.Context(), target("blind", mode), Durability{}, Reading{}); err == nil || !strings.Contains(err.Error(), clusterRules) {
 			t.Errorf("mode %s without the slot map: %v", mode, err)
 		}
 	}
@@ -75,7 +75,7 @@ func TestServerless(t *testing.T) {
 		return args
 	})
 	target := Target{Addr: f.Addr(), Mode: Single}
-	if _, err := Open(t.Context(), Options{Target: target, Worth: Worth{MultiAZLog: true}}); err == nil || !strings.Contains(err.Error(), "Serverless has no durability option") {
+	if _, err := Open(t.Context(), Options{Target: target, Durability: Durability{MultiAZLog: true}}); err == nil || !strings.Contains(err.Error(), "Serverless has no durability option") {
 		t.Errorf("--multi-az-log: %v", err)
 	}
 	a := open(t, Options{Target: target})

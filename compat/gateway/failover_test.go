@@ -41,7 +41,7 @@ func TestFailover(t *testing.T) {
 				return nil
 			})
 			e := faultproxy.New(t, first.Addr())
-			a := open(t, Options{Target: Target{Addr: e.Addr(), Mode: Single, timeout: responseTimeout}, Worth: Worth{Replicas: 1, Timeout: time.Second}, Require: Level{rankReplicas, 1}})
+			a := open(t, Options{Target: Target{Addr: e.Addr(), Mode: Single, timeout: responseTimeout}, Durability: Durability{Replicas: 1, Timeout: time.Second}, Require: Level{rankReplicas, 1}})
 
 			ctx, stop := context.WithCancel(t.Context())
 			var mu sync.Mutex
@@ -337,12 +337,12 @@ func TestClusterFailover(t *testing.T) {
 	shards := redistest.Cluster(t, 2)
 	slot, owner, other := shards.Owner("t")
 	replica := shards.Replica(t, owner)
-	durability := Worth{Replicas: 1, Timeout: time.Minute}
+	durability := Durability{Replicas: 1, Timeout: time.Minute}
 	if r, err := Probe(t.Context(), Target{Addr: owner.Addr()}, durability, Reading{}); err != nil || r.Replicas != 0 || !strings.Contains(strings.Join(r.Remarks, " "), "connected replicas 0") {
 		t.Errorf("a shard without a replica: %+v, %v", r, err)
 	}
 	shards.Replica(t, other)
-	a := open(t, Options{Target: Target{Addr: owner.Addr()}, Worth: durability})
+	a := open(t, Options{Target: Target{Addr: owner.Addr()}, Durability: durability})
 	sent := 0
 	send := func(count int) {
 		t.Helper()
@@ -452,13 +452,13 @@ func TestCluster(t *testing.T) {
 func TestIdleConnectionsClosed(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
-	for name, durability := range map[string]Worth{"shared connections": {}, "a batcher": {Replicas: 1, Timeout: 30 * time.Second}} {
+	for name, durability := range map[string]Durability{"shared connections": {}, "a batcher": {Replicas: 1, Timeout: 30 * time.Second}} {
 		t.Run(name, func(t *testing.T) {
 			r := redistest.Start(t)
 			if durability.Replicas > 0 {
 				redistest.Replica(t, r)
 			}
-			a := open(t, Options{Target: Target{Addr: r.Addr(), Mode: Single}, Worth: durability})
+			a := open(t, Options{Target: Target{Addr: r.Addr(), Mode: Single}, Durability: durability})
 			for range 2 {
 				a.send("t", "x")
 				r.Do("CLIENT", "KILL", "TYPE", "normal")
@@ -743,7 +743,7 @@ func TestRights(t *testing.T) {
 		"--user", "narrow", "on", ">secret", "~orders", "&*", "+@all", "--user", "mute", "on", ">secret", "~*", "+@stream", "+ping")
 	probe := func(user string) Report {
 		t.Helper()
-		report, err := Probe(t.Context(), Target{Addr: r.Addr(), Mode: Single, Username: user, Password: "secret"}, Worth{}, Reading{})
+		report, err := Probe(t.Context(), Target{Addr: r.Addr(), Mode: Single, Username: user, Password: "secret"}, Durability{}, Reading{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -753,12 +753,12 @@ func TestRights(t *testing.T) {
 		t.Errorf("a user who may do everything: %+v", got)
 	}
 	// Without INFO nothing can be said, but what to add.
-	if _, err := Probe(t.Context(), Target{Addr: r.Addr(), Mode: Single, Username: "mute", Password: "secret"}, Worth{}, Reading{}); err == nil ||
+	if _, err := Probe(t.Context(), Target{Addr: r.Addr(), Mode: Single, Username: "mute", Password: "secret"}, Durability{}, Reading{}); err == nil ||
 		!strings.Contains(err.Error(), "the user may not call INFO") || !strings.HasSuffix(err.Error(), " +wait") {
 		t.Errorf("a user who may not look: %v", err)
 	}
 	// What is told to be added is what this server takes.
-	r.Do(append([]string{"ACL", "SETUSER", "told", "on", ">secret", "~*"}, strings.Fields(requiredRules(Worth{}))...)...)
+	r.Do(append([]string{"ACL", "SETUSER", "told", "on", ">secret", "~*"}, strings.Fields(requiredRules(Durability{}))...)...)
 	if got := probe("told"); len(got.Refused) > 0 || len(got.Problems) > 0 {
 		t.Errorf("a user with the rights that are told: %+v", got)
 	}
@@ -779,7 +779,7 @@ func TestRights(t *testing.T) {
 func TestFsyncAlone(t *testing.T) {
 	testenv.Integration(t)
 	r := redistest.Start(t)
-	report, err := Probe(t.Context(), Target{Addr: r.Addr(), Mode: Single}, Worth{Fsync: true}, Reading{})
+	report, err := Probe(t.Context(), Target{Addr: r.Addr(), Mode: Single}, Durability{Fsync: true}, Reading{})
 	if err != nil || report.Level.String() != "fsync=1" || !strings.Contains(strings.Join(report.Remarks, " "), "a failover loses") {
 		t.Errorf("%+v, %v", report, err)
 	}

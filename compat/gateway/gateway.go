@@ -24,8 +24,8 @@ import (
 // Options configure a Gateway. Target is required. Other fields use a default when zero.
 type Options struct {
 	Target Target
-	// Worth holds the durability settings: how many replicas and disks must confirm each publish.
-	Worth Worth
+	// Durability says how many replicas and disks must confirm each publish.
+	Durability Durability
 	// Require makes Open fail if the upstream cannot give this durability.
 	Require Level
 	// Reading selects the servers that serve peeks. The zero value is the primary.
@@ -97,8 +97,8 @@ func newGateway(ctx context.Context, o Options) (*Gateway, error) {
 		o.Logger = hclog.NewNullLogger()
 	}
 	o.Consumer = cmp.Or(o.Consumer, "tercet")
-	if o.Worth.Timeout <= 0 {
-		o.Worth.Timeout = 5 * time.Second
+	if o.Durability.Timeout <= 0 {
+		o.Durability.Timeout = 5 * time.Second
 	}
 	o.Target.timeout = cmp.Or(o.Target.timeout, responseTimeout)
 	o.Target.tokenTime, o.Target.renewed = new(atomic.Int64), new(atomic.Int64)
@@ -114,7 +114,7 @@ func newGateway(ctx context.Context, o Options) (*Gateway, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, startTimeouts*o.Target.timeout)
 	defer cancel()
-	g.report, err = probe(ctx, up.current.Load().Client, o.Target, o.Worth)
+	g.report, err = probe(ctx, up.current.Load().Client, o.Target, o.Durability)
 	if err == nil {
 		if o.Reading.wanted() {
 			g.report.probeReaders(ctx, o.Target, o.Reading)
@@ -127,11 +127,11 @@ func newGateway(ctx context.Context, o Options) (*Gateway, error) {
 		up.Close()
 		return nil, err
 	}
-	g.o.Worth.AnyReplica = o.Worth.AnyReplica && g.report.canWait
+	g.o.Durability.AnyReplica = o.Durability.AnyReplica && g.report.canWait
 	g.clock = g.report.clock
 	g.waits.init(g)
 	g.batchers.init(g)
-	if g.report.Replicas < o.Worth.Replicas {
+	if g.report.Replicas < o.Durability.Replicas {
 		g.batchers.lastShortage.Store(time.Now().Unix())
 	}
 	g.acks.init(g)

@@ -32,7 +32,7 @@ func newMetrics(r prometheus.Registerer, g *Gateway) (*metrics, error) {
 	}
 	durability := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "tercet_gateway_info", Help: "Always 1; the label is the durability of a publish.",
-		ConstLabels: prometheus.Labels{"durability": g.o.Worth.Level().String()},
+		ConstLabels: prometheus.Labels{"durability": g.o.Durability.Level().String()},
 	}, func() float64 { return 1 })
 	connected := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "tercet_gateway_connection_age_seconds", Help: "Time since the upstream was last dialled anew.",

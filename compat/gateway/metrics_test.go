@@ -49,7 +49,7 @@ func TestMetrics(t *testing.T) {
 		}
 	}
 	if a.metric(`tercet_gateway_info{durability="memory"}`) != 1 {
-		t.Error("nothing says what a publish is worth")
+		t.Error("no metric reports a publish's durability")
 	}
 	if age := a.metric("tercet_gateway_connection_age_seconds"); age <= 0 || age > 3600 {
 		t.Errorf("the connection is %v seconds old", age)

@@ -48,7 +48,7 @@ func (g *Gateway) publish(ctx context.Context, c *proto.Publish, require raft.Re
 		}
 	}
 	// With a multi-zone log, waiting for replicas adds no durability.
-	job := &publishJob{topic: c.Topic, durability: g.o.Worth, all: require == raft.AllZones && !g.o.Worth.MultiAZLog}
+	job := &publishJob{topic: c.Topic, durability: g.o.Durability, all: require == raft.AllZones && !g.o.Durability.MultiAZLog}
 	if m := &c.Messages[0]; len(c.Messages) == 1 && m.Key == "" && m.Delay == 0 {
 		job.add = append(append([]string{"*"}, entryOf(m)...), fieldExpires, itoa(g.clock.now()+m.Retention.Milliseconds()))
 	} else {
@@ -104,7 +104,7 @@ func (g *Gateway) store(ctx context.Context, job *publishJob, repeatable bool) (
 	reached := job.durability
 	reached.Replicas = job.copies
 	// Replicas may be in the primary's zone. Only the multi-zone log is known to span two.
-	reply := raft.Reply{Zones: 1, Worth: reached.Level().String()}
+	reply := raft.Reply{Zones: 1, Durability: reached.Level().String()}
 	if reached.MultiAZLog {
 		reply.Zones = 2
 	}
@@ -116,7 +116,7 @@ func (g *Gateway) store(ctx context.Context, job *publishJob, repeatable bool) (
 
 type publishJob struct {
 	topic      string
-	durability Worth
+	durability Durability
 	all        bool     // wait for all connected replicas; the batcher sets Replicas to their number
 	add        []string // the arguments of XADD after the key
 	keys       []string // the publish script's keys, if the job is not a single XADD

@@ -39,7 +39,7 @@ func TestRehearse(t *testing.T) {
 	rehearse := func(target Target, interruptAfter, want string, servers ...*redistest.Server) {
 		t.Helper()
 		for _, s := range servers {
-			s.Do(append([]string{"ACL", "SETUSER", "app", "on", ">secret", "~tercet:gateway:*"}, strings.Fields(strings.TrimSuffix(requiredRules(Worth{}), "+wait"))...)...)
+			s.Do(append([]string{"ACL", "SETUSER", "app", "on", ">secret", "~tercet:gateway:*"}, strings.Fields(strings.TrimSuffix(requiredRules(Durability{}), "+wait"))...)...)
 		}
 		target.Username, target.Password, target.timeout = "app", "secret", time.Minute
 		ctx, interrupt := context.WithCancel(t.Context())

@@ -19,7 +19,7 @@ const shortageWindow = time.Minute
 // replicaLagMax is the lag, in seconds, above which a replica is not counted. A primary lists a dead replica for a minute.
 const replicaLagMax = 5
 
-// countEvery is for how long Worth.AnyReplica relies on a count of the replicas.
+// countEvery is for how long Durability.AnyReplica relies on a count of the replicas.
 const countEvery = time.Second
 
 // waitRefused reports whether an error of WAIT is permanent: the command is missing or forbidden.
@@ -27,17 +27,17 @@ func waitRefused(err error) bool {
 	return lacksCommand(err) || isReply(err, "NOPERM")
 }
 
-// mayHaveReplica reports whether Worth.AnyReplica may find a replica to wait for. If not, a publish needs no batcher.
+// mayHaveReplica reports whether Durability.AnyReplica may find a replica to wait for. If not, a publish needs no batcher.
 func (l *publishBatchers) mayHaveReplica() bool {
 	alone := l.aloneAt.Load()
-	return l.g.o.Worth.AnyReplica && (alone == 0 || time.Duration(monotonic()-alone) >= countEvery)
+	return l.g.o.Durability.AnyReplica && (alone == 0 || time.Duration(monotonic()-alone) >= countEvery)
 }
 
 // chooseReplicas sets the replicas of the publishes that wait for any or for all. If replicas were recently missing and
 // are still too few, it returns an error before anything is published; otherwise each client retry would store another
 // unconfirmed copy.
 func (l *publishBatchers) chooseReplicas(ctx context.Context, conn *dedicated, batch []*batchJob) error {
-	wanted, anyReplica := l.g.o.Worth.Replicas, l.g.o.Worth.AnyReplica
+	wanted, anyReplica := l.g.o.Durability.Replicas, l.g.o.Durability.AnyReplica
 	shortage := time.Since(time.Unix(l.lastShortage.Load(), 0)) < shortageWindow
 	all := slices.ContainsFunc(batch, func(j *batchJob) bool { return j.all })
 	if shortage || all || anyReplica && time.Since(conn.countedAt) >= countEvery {

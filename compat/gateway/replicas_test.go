@@ -13,7 +13,7 @@ import (
 func TestPublishWaitsForAReplicaWhileOneIsConnected(t *testing.T) {
 	testenv.Integration(t)
 	primary := redistest.Start(t)
-	a := open(t, Options{Target: Target{Addr: primary.Addr(), Mode: Single}, Worth: Worth{AnyReplica: true, Timeout: time.Second}})
+	a := open(t, Options{Target: Target{Addr: primary.Addr(), Mode: Single}, Durability: Durability{AnyReplica: true, Timeout: time.Second}})
 	publish := func() (status int, durability string) {
 		got := a.call("POST", "/api/v3/topic/t", "x")
 		return got.status, got.head.Get("Tercet-Durability")
@@ -43,7 +43,7 @@ func TestPublishSucceedsWhenItsReplicaHasJustLeft(t *testing.T) {
 	testenv.Integration(t)
 	primary := redistest.Start(t)
 	replica := redistest.Replica(t, primary)
-	a := open(t, Options{Target: Target{Addr: primary.Addr(), Mode: Single}, Worth: Worth{AnyReplica: true, Timeout: time.Second}})
+	a := open(t, Options{Target: Target{Addr: primary.Addr(), Mode: Single}, Durability: Durability{AnyReplica: true, Timeout: time.Second}})
 	testenv.Eventually(t, "a publish that the replica confirms", func() bool {
 		return a.call("POST", "/api/v3/topic/t", "x").head.Get("Tercet-Durability") == "replicas=1"
 	})
@@ -66,7 +66,7 @@ func TestUpstreamThatEvictsIsRefused(t *testing.T) {
 		{"volatile-lru", "1gb", false, false},
 	} {
 		r.Do("CONFIG", "SET", "maxmemory-policy", c.policy, "maxmemory", c.limit)
-		g, err := Open(t.Context(), Options{Target: Target{Addr: r.Addr(), Mode: Single}, Worth: Worth{AllowEviction: c.allowed}})
+		g, err := Open(t.Context(), Options{Target: Target{Addr: r.Addr(), Mode: Single}, Durability: Durability{AllowEviction: c.allowed}})
 		if err == nil {
 			g.Close()
 		}

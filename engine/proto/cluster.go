@@ -2,15 +2,15 @@ package proto
 
 import "time"
 
-// Init sets the cluster's ID, secret and feature level at bootstrap. A later Init has no effect unless Refound is set.
+// Init sets the cluster's ID, secret and feature level at bootstrap. A later Init has no effect unless ForceNew is set.
 type Init struct {
 	ClusterID string
 	// Secret keys the check code of receipt handles and message IDs, and the hashes of idempotency keys (32 bytes).
 	Secret []byte
 	Level  uint32
-	// Refound gives existing state a new cluster ID, because a forced recovery creates a different cluster. If Secret is not empty it also
+	// ForceNew gives existing state a new cluster ID, because a forced recovery creates a different cluster. If Secret is not empty it also
 	// replaces the secret, which invalidates all idempotency keys.
-	Refound bool
+	ForceNew bool
 }
 
 // Kind implements Command.
@@ -20,23 +20,23 @@ func (c *Init) Kind() Kind { return CmdInit }
 func (c *Init) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *Init) layout(f coder) coder {
-	return f.text(&c.ClusterID).viewOrNil(&c.Secret).uint32(&c.Level).flags(&c.Refound)
+	return f.text(&c.ClusterID).viewOrNil(&c.Secret).uint32(&c.Level).flags(&c.ForceNew)
 }
 
-// OpenIntake opens a client session for a node process and closes the node's earlier ones. Result.Intake is its ID.
-type OpenIntake struct {
+// OpenSession opens a client session for a node process and closes the node's earlier ones. Result.Session is its ID.
+type OpenSession struct {
 	Node NodeID
 	// Nonce distinguishes a retry of this command from a request for a new session.
 	Nonce uint64
 }
 
 // Kind implements Command.
-func (c *OpenIntake) Kind() Kind { return CmdOpenIntake }
+func (c *OpenSession) Kind() Kind { return CmdOpenSession }
 
 // AppendTo implements Command.
-func (c *OpenIntake) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
+func (c *OpenSession) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
-func (c *OpenIntake) layout(f coder) coder { return f.text((*string)(&c.Node)).uvarint(&c.Nonce) }
+func (c *OpenSession) layout(f coder) coder { return f.text((*string)(&c.Node)).uvarint(&c.Nonce) }
 
 // Tick advances the clocks to its entry's Stamp.
 type Tick struct{}

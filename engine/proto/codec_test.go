@@ -26,13 +26,13 @@ func sampleCommands() map[string]Command {
 func sampleQueueCommands() map[string]Command {
 	return map[string]Command{
 		"init":              &Init{ClusterID: "c-1", Secret: []byte{1, 2, 3}, Level: 1},
-		"init again":        &Init{ClusterID: "c-2", Secret: nil, Level: 1, Refound: true},
-		"open intake":       &OpenIntake{Node: "n1.5f3a", Nonce: 1 << 40},
+		"init again":        &Init{ClusterID: "c-2", Secret: nil, Level: 1, ForceNew: true},
+		"open session":      &OpenSession{Node: "n1.5f3a", Nonce: 1 << 40},
 		"tick":              &Tick{},
 		"resume":            &Resume{Connection: ConnectionID{Hi: 1, Lo: 2}, Epoch: 3, Lowest: 4, Since: 500, Next: 6},
 		"fence":             &Fence{Resume: 300, Busy: true},
 		"transaction stage": &StageOpen{},
-		"transaction commit": &TransactionCommit{Rows: 1 << 60, Staged: 5, FirstExpiry: 9000, Requests: []RequestID{{Intake: 3, Number: 200}}, Streams: []Watch{{Key: "s", Version: 7}},
+		"transaction commit": &TransactionCommit{Rows: 1 << 60, Staged: 5, FirstExpiry: 9000, Requests: []RequestID{{Session: 3, Number: 200}}, Streams: []Watch{{Key: "s", Version: 7}},
 			Delta: []byte("\x01k\x01v"), Changes: []byte("\x03\x02\x01s")},
 		"transaction outcome": &TransactionOutcome{Upload: 4, Result: AppendResult(nil, &Result{Count: 1})},
 		"publish": &Publish{Topic: "orders", Messages: []NewMessage{
@@ -100,7 +100,7 @@ func sampleResults() map[string]Result {
 	return map[string]Result{
 		"nothing":   {},
 		"refused":   {Code: errs.ConcurrencyLimit, Inflight: 3, RetryAfter: 1500 * time.Millisecond, Parked: true},
-		"intake":    {Intake: 7, Repeat: true},
+		"session":   {Session: 7, Repeat: true},
 		"published": {Published: Published{Shard: 1, Index: 2, Pos: 3, Count: 4, Offset: 5, Stream: StreamID{Ms: 6, Seq: 7}}},
 		"settled":   {Codes: []errs.Code{errs.OK, errs.NotHolder}, ExpiresAt: 1_700_000_000_000},
 		"kinds": {Published: Published{Shard: 1, Index: 2, Pos: 3, Count: 3, Kinds: []MessageKind{KindPlain, KindDuplicate, KindDelayed},
@@ -137,8 +137,8 @@ func goldenVectors() map[string][]byte {
 		Groups: []GroupInfo{{Topic: "t", Name: "g", Incarnation: 1, Position: StreamID{Ms: 2, Seq: 3}, Offset: 4, Ready: 5, Unsettled: 6, Inflight: 7, Delivered: 8, Redelivered: 9, Acknowledged: 10, OldestAt: 11, AgeMax: 14, CountMax: 15, Parked: 12, Expiring: 13, Settings: GroupSettings{Park: settings.On, MaxDeliveries: 3}}},
 		Next:   12, More: true, Documents: []StoredDocument{{Table: "t", Key: "k", Value: []byte("v"), Revision: 3}},
 		Parked: []ParkedMessage{{Delivery: Delivery{ContentType: "a"}, ParkedAt: 4, Reason: ParkReleased, Error: "e"}},
-		Story: &Story{Message: Delivery{ContentType: "a"}, State: StateReady, VisibleAt: 5, Bytes: 6, CRC: 7,
-			Groups: []GroupStory{{Group: "g", State: StateParked, Count: 3, LeasedAt: 1, LeasedUntil: 2, NextAt: 3, ParkedAt: 4, Reason: ParkLeaseExpired, Error: "x", Consumer: "y", By: "z"}}},
+		Timeline: &Timeline{Message: Delivery{ContentType: "a"}, State: StateReady, VisibleAt: 5, Bytes: 6, CRC: 7,
+			Groups: []GroupTimeline{{Group: "g", State: StateParked, Count: 3, LeasedAt: 1, LeasedUntil: 2, NextAt: 3, ParkedAt: 4, Reason: ParkLeaseExpired, Error: "x", Consumer: "y", By: "z"}}},
 		Last: "after", Refusal: &Result{Code: errs.NotYetVisible, RetryAfter: time.Second}}
 	out["answer"] = AppendAnswer(nil, &a)
 	losses := GroupInfo{Name: "g", Lost: Lost{n: [lossReasons]uint64{1, 2, 3, 4, 5, 6, 7}}, LostAt: 8, Layers: &SettingsLayers{Own: GroupSettings{Park: settings.On}, Override: GroupSettings{MaxDeliveries: 3}}}

@@ -12,21 +12,21 @@ const entryVersion = 1
 
 // Tags of the items of an entry.
 const (
-	tagIntake  = 1 // session ID u64, lowest uvarint: the following commands belong to that session
+	tagSession = 1 // session ID u64, lowest uvarint: the following commands belong to that session
 	tagCommand = 2 // number uvarint, length-prefixed command
 	tagSender  = 3 // the Tag of the next command
 )
 
-// EntryBuilder assembles the commands of several client sessions (intakes) into one Raft entry.
+// EntryBuilder assembles the commands of several client sessions into one Raft entry.
 //
 //	version u8 | level uvarint | cluster ms uvarint | wall ms uvarint
-//	{ 1 | intake u64 | lowest uvarint    the following commands belong to this session; its results below lowest are dropped
+//	{ 1 | session u64 | lowest uvarint    the following commands belong to this session; its results below lowest are dropped
 //	| 3 | tag                            from level 10: the next command is a connector's
 //	| 2 | number uvarint | length uvarint | command }*
 type EntryBuilder struct {
 	buf     []byte
 	count   int
-	intake  IntakeID
+	session SessionID
 	lowest  uint64
 	section bool
 }
@@ -45,12 +45,12 @@ func (eb *EntryBuilder) Reset(level uint32, s Stamp, sizeHint int) {
 
 // Add appends a command with its session and sequence number. lowest is the lowest number for which the session still awaits a result.
 // Session 0 means none.
-func (eb *EntryBuilder) Add(intake IntakeID, number, lowest uint64, cmd []byte) {
-	if !eb.section || eb.intake != intake || eb.lowest != lowest {
-		eb.buf = append(eb.buf, tagIntake)
-		eb.buf = binary.LittleEndian.AppendUint64(eb.buf, uint64(intake))
+func (eb *EntryBuilder) Add(session SessionID, number, lowest uint64, cmd []byte) {
+	if !eb.section || eb.session != session || eb.lowest != lowest {
+		eb.buf = append(eb.buf, tagSession)
+		eb.buf = binary.LittleEndian.AppendUint64(eb.buf, uint64(session))
 		eb.buf = binary.AppendUvarint(eb.buf, lowest)
-		eb.section, eb.intake, eb.lowest = true, intake, lowest
+		eb.section, eb.session, eb.lowest = true, session, lowest
 	}
 	eb.buf = append(eb.buf, tagCommand)
 	eb.buf = binary.AppendUvarint(eb.buf, number)
@@ -109,7 +109,7 @@ func ParseEntryHead(r *Reader) (EntryHead, error) {
 
 // EntryItem is one command of an entry, with its session and sequence number.
 type EntryItem struct {
-	Intake  IntakeID
+	Session SessionID
 	Lowest  uint64
 	Opened  bool // set for the first command of a client session's run of commands
 	Number  uint64
@@ -124,8 +124,8 @@ type EntryItem struct {
 func NextItem(r *Reader, it *EntryItem) (ok bool, err error) {
 	for it.Opened, it.Tagged = false, false; len(r.Rest) > 0; {
 		switch r.Byte() {
-		case tagIntake:
-			it.Intake, it.Lowest, it.Opened = IntakeID(r.Uint64()), r.Uvarint(), true
+		case tagSession:
+			it.Session, it.Lowest, it.Opened = SessionID(r.Uint64()), r.Uvarint(), true
 		case tagSender:
 			it.Tag, it.Tagged = r.Tag(), true
 		case tagCommand:

@@ -51,9 +51,9 @@ var Kinds [256]kindInfo
 func init() {
 	always := func([]byte) bool { return true }
 	Kinds = [256]kindInfo{
-		CmdInit:       {Decode: decodeLayout[Init]},
-		CmdOpenIntake: {Decode: decodeLayout[OpenIntake]},
-		CmdTick:       {Decode: decodeLayout[Tick]},
+		CmdInit:        {Decode: decodeLayout[Init]},
+		CmdOpenSession: {Decode: decodeLayout[OpenSession]},
+		CmdTick:        {Decode: decodeLayout[Tick]},
 		CmdPublish: {Decode: decodePublish, inspect: inspectPublish, level: 1, Stores: always, InExec: true,
 			traits: trait.Appends | trait.CreatesTopic | trait.WaitsForFold | trait.ChangesTopic},
 		CmdReceive: {Decode: decodeReceive, inspect: inspectReceive, level: 1,

@@ -4,7 +4,7 @@ import (
 	"math"
 	"time"
 
-	"tercet.dev/tercet/engine/proto/census"
+	"tercet.dev/tercet/engine/proto/inventory"
 	"tercet.dev/tercet/engine/proto/seal"
 )
 
@@ -23,7 +23,7 @@ type Query struct {
 	From uint64
 	// After is the name after which QueryTopics and QueryGroups start. For QueryDue it is the previous Answer.Last.
 	After string
-	// ID is the message of QueryMessage, QueryStory, QueryVerify and QueryLocate.
+	// ID is the message of QueryMessage, QueryTimeline, QueryVerify and QueryLocate.
 	ID MessageID
 	// Deployment restricts QueryPeek, QueryMessage and QueryGroup.
 	Deployment string
@@ -44,9 +44,9 @@ type Query struct {
 	Stream *StreamQuery
 	// DB is the database of QueryCall, QueryScan, QueryDBSize and QueryRandomKey. It must be 0 below feature level 3.
 	DB uint8
-	// Seal holds the arguments of QuerySeal, and Census those of QueryDeployments and QueryOverlap. Either may be nil.
-	Seal   *seal.Request
-	Census *census.Request
+	// Seal holds the arguments of QuerySeal, and Inventory those of QueryDeployments and QueryOverlap. Either may be nil.
+	Seal      *seal.Request
+	Inventory *inventory.Request
 }
 
 // Answer is the result of a Query. Which fields are set depends on the query's kind.
@@ -60,10 +60,10 @@ type Answer struct {
 	Next uint64
 	// More is set if a list was truncated. Query again with After set to its last name.
 	More bool
-	// Documents (configuration values) answer QueryDocuments, Parked (dead letters) QueryParked, and Story (a timeline) QueryStory.
+	// Documents (configuration values) answer QueryDocuments, Parked (dead letters) QueryParked, and Timeline QueryTimeline.
 	Documents []StoredDocument
 	Parked    []ParkedMessage
-	Story     *Story
+	Timeline  *Timeline
 	// Last is the After for the next page of a QueryDelayed, if More is set. For QueryDue, pass it as After in follow-up queries so that
 	// they count leases from the same start time.
 	Last string
@@ -76,9 +76,9 @@ type Answer struct {
 	// Lapsed is the latest expiry, in key time, that a read of keys found to have passed, or 0. An
 	// entry with an earlier timestamp can still extend that key's life. It is not encoded.
 	Lapsed int64
-	// Seal answers QuerySeal, and Census QueryDeployments and QueryOverlap.
-	Seal   *seal.State
-	Census *census.Page
+	// Seal answers QuerySeal, and Inventory QueryDeployments and QueryOverlap.
+	Seal      *seal.State
+	Inventory *inventory.Page
 	// Restorable says, for each group of a QueryBacklogs, whether it has no application and has set messages aside.
 	Restorable []bool
 }

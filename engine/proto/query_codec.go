@@ -9,7 +9,7 @@ const (
 
 // AppendQuery appends the encoding of q, which a follower sends to the leader.
 func AppendQuery(b []byte, q *Query) []byte {
-	if q.Seal != nil || q.Census != nil {
+	if q.Seal != nil || q.Inventory != nil {
 		packed := packQuery(*q)
 		return packed.layout(coder{b: b}).b
 	}
@@ -37,7 +37,7 @@ func (q *Query) layout(f coder) coder {
 
 // AppendAnswer appends the encoding of a, which the leader sends back to a follower.
 func AppendAnswer(b []byte, a *Answer) []byte {
-	if a.Seal != nil || a.Census != nil || a.Restorable != nil {
+	if a.Seal != nil || a.Inventory != nil || a.Restorable != nil {
 		packed := packAnswer(*a)
 		return packed.layout(coder{b: b}).b
 	}
@@ -53,7 +53,7 @@ func DecodeAnswerTo(q *Query, b []byte) (Answer, error) {
 	return a, nil
 }
 
-// DecodeAnswer is DecodeAnswerTo without the fields whose encoding depends on the query: Seal, Census and Restorable.
+// DecodeAnswer is DecodeAnswerTo without the fields whose encoding depends on the query: Seal, Inventory and Restorable.
 func DecodeAnswer(b []byte) (a Answer, err error) {
 	if f := a.layout(decoder(NewReader(b))); !f.done() {
 		return Answer{}, ErrMalformed
@@ -67,7 +67,7 @@ func (a *Answer) layout(f coder) coder {
 	f = list(f, &a.Groups, 15, (*GroupInfo).layout).uvarint(&a.Next).flags(&a.More)
 	f = list(f, &a.Documents, 4, (*StoredDocument).layout)
 	f = list(f, &a.Parked, deliveryBytesMin, (*ParkedMessage).layout)
-	f = optional(f, &a.Story, (*Story).layout).text(&a.Last)
+	f = optional(f, &a.Timeline, (*Timeline).layout).text(&a.Last)
 	f = optional(f, &a.Refusal, nestedResult)
 	return a.laterFields(optional(f, &a.Stream, (*StreamAnswer).layout))
 }

@@ -27,8 +27,8 @@ const (
 	QueryDocuments QueryKind = 8
 	// QueryParked lists a group's dead letters from offset From that match the Parked filter.
 	QueryParked QueryKind = 9
-	// QueryStory returns the timeline of message ID in all groups of Topic.
-	QueryStory QueryKind = 10
+	// QueryTimeline returns the timeline of message ID in all groups of Topic.
+	QueryTimeline QueryKind = 10
 	// QueryDelayed lists the delayed messages of Topic by due time, which is returned in each message's LeaseUntil. To continue, set After
 	// to Answer.Last.
 	QueryDelayed QueryKind = 11
@@ -37,10 +37,10 @@ const (
 	// only Answer.More is returned: whether a long poll waits, or has waited, on that group.
 	QueryDue QueryKind = 12
 	// QueryGrant returns a group's current lease on the message at offset From. Answer.Next is the lease's epoch, or 0 if there is none.
-	// Answer.Story has the delivery count, the lease's times, and the current time in VisibleAt. Answer.More is set if the message was
+	// Answer.Timeline has the delivery count, the lease's times, and the current time in VisibleAt. Answer.More is set if the message was
 	// delivered more than Max times since its last redrive.
 	QueryGrant QueryKind = 13
-	// QueryVerify reads message ID of Topic from disk, bypassing the caches, and returns only its size and checksum in Answer.Story.
+	// QueryVerify reads message ID of Topic from disk, bypassing the caches, and returns only its size and checksum in Answer.Timeline.
 	// Delayed messages are read through Pebble, which may serve them from memory.
 	QueryVerify QueryKind = 14
 	// QueryDelayedOf counts the delayed messages of Deployment in Topic, one page at a time. Answer.Topics holds the topic's name and the
@@ -49,7 +49,7 @@ const (
 	// QueryGroupLimit sets Refusal if a limit keeps Group from receiving new messages.
 	QueryGroupLimit QueryKind = 30
 	// QueryNewestUndelivered finds the newest message of Deployment that Group has never received and could receive now. It returns the
-	// message's metadata in Answer.Story.Message, or a nil Story if there is none. If a limit keeps the group from receiving new messages,
+	// message's metadata in Answer.Timeline.Message, or a nil Timeline if there is none. If a limit keeps the group from receiving new messages,
 	// it sets Answer.Refusal instead.
 	QueryNewestUndelivered QueryKind = 31
 	// QueryOverriddenGroups lists the groups of all topics that have settings imposed by push subscriptions, from Query.From on. Only their
@@ -63,7 +63,7 @@ const (
 
 	// Releases up to 0.5.0 refuse the following kinds as bad requests.
 
-	// QueryDeployments finds the messages that deployments have left. It takes Query.Census and returns Answer.Census.
+	// QueryDeployments finds the messages that deployments have left. It takes Query.Inventory and returns Answer.Inventory.
 	QueryDeployments QueryKind = 53
 	// QueryAbandonedGroups is QueryOverriddenGroups for the groups that have had no consumer since their last subscription was deleted.
 	QueryAbandonedGroups QueryKind = 54
@@ -73,7 +73,7 @@ const (
 	QueryAllGroups QueryKind = 59
 
 	// QueryOverlap counts the messages of Deployment that Group would deliver although another group has handled them, one page from
-	// offset From at a time. It takes Query.Census.Overlap and returns Answer.Census.Overlap. Releases up to 0.6.0 refuse it.
+	// offset From at a time. It takes Query.Inventory.Overlap and returns Answer.Inventory.Overlap. Releases up to 0.6.0 refuse it.
 	QueryOverlap QueryKind = 56
 
 	// QueryLocate looks for the topic that has message ID, in one page of topics. Answer.Topics has its name. Otherwise

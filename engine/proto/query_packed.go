@@ -3,7 +3,7 @@ package proto
 import (
 	"encoding/json"
 
-	"tercet.dev/tercet/engine/proto/census"
+	"tercet.dev/tercet/engine/proto/inventory"
 	"tercet.dev/tercet/engine/proto/seal"
 )
 
@@ -12,8 +12,8 @@ import (
 
 func packQuery(q Query) Query {
 	switch {
-	case q.Census != nil:
-		q.Key = jsonText(*q.Census)
+	case q.Inventory != nil:
+		q.Key = jsonText(*q.Inventory)
 	case q.Seal.ForOrigins:
 		q.Table, q.Key = seal.OriginsTable, seal.EncodeOrigins(q.Seal.Origins)
 	default:
@@ -25,7 +25,7 @@ func packQuery(q Query) Query {
 func unpackQuery(q *Query) (err error) {
 	switch {
 	case (q.Kind == QueryDeployments || q.Kind == QueryOverlap) && q.Key != "":
-		q.Census, err = fromJSON[census.Request](q.Key)
+		q.Inventory, err = fromJSON[inventory.Request](q.Key)
 	case q.Kind == QuerySeal && q.Table == seal.OriginsTable:
 		q.Seal = &seal.Request{ForOrigins: true}
 		q.Seal.Origins, err = seal.DecodeOrigins(q.Key)
@@ -43,8 +43,8 @@ func packAnswer(a Answer) Answer {
 	switch {
 	case a.Seal != nil:
 		a.Last, a.More = a.Seal.Encode()
-	case a.Census != nil:
-		a.Last = jsonText(*a.Census)
+	case a.Inventory != nil:
+		a.Last = jsonText(*a.Inventory)
 	default:
 		marks := make([]byte, len(a.Restorable))
 		for i, restorable := range a.Restorable {
@@ -63,7 +63,7 @@ func unpackAnswer(q *Query, a *Answer) (err error) {
 		a.Seal, err = seal.DecodeState(a.Last, a.More, q.Group)
 		a.More = false
 	case QueryDeployments, QueryOverlap:
-		a.Census, err = fromJSON[census.Page](a.Last)
+		a.Inventory, err = fromJSON[inventory.Page](a.Last)
 	case QueryBacklogs:
 		if len(a.Last) != len(a.Groups) {
 			return ErrMalformed

@@ -5,7 +5,7 @@ import (
 	"reflect"
 	"testing"
 
-	"tercet.dev/tercet/engine/proto/census"
+	"tercet.dev/tercet/engine/proto/inventory"
 	"tercet.dev/tercet/engine/proto/seal"
 )
 
@@ -15,10 +15,10 @@ func TestTypedQueriesTravelAsInTheReleases(t *testing.T) {
 		query, releasedQuery   Query
 		answer, releasedAnswer Answer
 	}{
-		"census": {
-			Query{Kind: QueryDeployments, Census: &census.Request{Deployments: []string{"d"}, Search: true}},
+		"inventory": {
+			Query{Kind: QueryDeployments, Inventory: &inventory.Request{Deployments: []string{"d"}, Search: true}},
 			Query{Kind: 53, Key: `{"Deployments":["d"],"Search":true,"After":"","Groupless":false}`},
-			Answer{Census: &census.Page{Now: 7, Next: "t"}},
+			Answer{Inventory: &inventory.Page{Now: 7, Next: "t"}},
 			Answer{Last: `{"Now":7,"Usages":null,"Next":"t"}`},
 		},
 		"idempotency keys": {

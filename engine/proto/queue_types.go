@@ -358,7 +358,7 @@ const (
 	StateLost
 	// StateFinished: before the group's start, or else acknowledged or lost, and the group no longer records which.
 	StateFinished
-	// StateReplaced: cancelled by a later message with its debounce key. Only a Story has this state.
+	// StateReplaced: cancelled by a later message with its debounce key. Only a Timeline has this state.
 	StateReplaced
 	// StateCancelled: cancelled in the group. Its last lease may still be live.
 	StateCancelled
@@ -473,8 +473,8 @@ func (r ParkReason) String() string {
 	return ParkReasons[r].name
 }
 
-// Story is the timeline of one message.
-type Story struct {
+// A Timeline is what has happened to one message, in each group.
+type Timeline struct {
 	// Message is the message with its payload. Stream and Receipt.Offset are set once it is visible. If it has expired and survives only as
 	// a dead letter, ExpiresAt is when the last group drops it.
 	Message Delivery
@@ -485,22 +485,22 @@ type Story struct {
 	// Bytes is the size of the body, CRC its CRC-32C.
 	Bytes  int64
 	CRC    uint32
-	Groups []GroupStory
+	Groups []GroupTimeline
 	// ReplacedBy and ReplacedAt (Unix ms) are set with StateReplaced. Of the message, only the ID is then known.
 	ReplacedBy MessageID
 	ReplacedAt int64
 }
 
-func (s *Story) layout(f coder) coder {
+func (s *Timeline) layout(f coder) coder {
 	f = f.delivery(&s.Message).byte((*uint8)(&s.State)).varint(&s.VisibleAt, &s.Bytes).uint32(&s.CRC)
 	if s.State == StateReplaced {
 		f = f.messageID(&s.ReplacedBy).varint(&s.ReplacedAt)
 	}
-	return list(f, &s.Groups, 11, (*GroupStory).layout)
+	return list(f, &s.Groups, 11, (*GroupTimeline).layout)
 }
 
-// GroupStory is a message's state and delivery history in one group.
-type GroupStory struct {
+// GroupTimeline is a message's state and delivery history in one group.
+type GroupTimeline struct {
 	Group string
 	State MessageState
 	// Count is the number of deliveries. For an acknowledged message, 0 means that it is no longer known.
@@ -522,7 +522,7 @@ type GroupStory struct {
 	Loss LossReason
 }
 
-func (g *GroupStory) layout(f coder) coder {
+func (g *GroupTimeline) layout(f coder) coder {
 	f = f.text(&g.Group).byte((*uint8)(&g.State)).uint32(&g.Count).varint(&g.LeasedAt, &g.LeasedUntil, &g.NextAt, &g.ParkedAt)
 	if g.State == StateLost {
 		f = f.byte((*uint8)(&g.Loss))

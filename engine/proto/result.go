@@ -16,7 +16,7 @@ const resultVersion = 1
 const (
 	resultRepeat = 1 << iota
 	resultParked
-	resultIntake
+	resultSession
 	resultPublished
 	resultDeliveries
 	resultCodes
@@ -59,7 +59,7 @@ func (r *Result) fieldFlags() (flags int) {
 	}
 	set(resultRepeat, r.Repeat)
 	set(resultParked, r.Parked)
-	set(resultIntake, r.Intake != 0)
+	set(resultSession, r.Session != 0)
 	set(resultPublished, !r.Published.isZero())
 	set(resultKinds, len(r.Published.Kinds) > 0)
 	set(resultDeliveries, len(r.Deliveries) > 0)
@@ -87,8 +87,8 @@ func (r *Result) layout(f coder, nested bool) coder {
 	if f.decoding {
 		r.Repeat, r.Parked, r.wrapped = flags&resultRepeat != 0, flags&resultParked != 0, flags&resultWrapped != 0
 	}
-	if flags&resultIntake != 0 {
-		f = f.uvarint((*uint64)(&r.Intake))
+	if flags&resultSession != 0 {
+		f = f.uvarint((*uint64)(&r.Session))
 	}
 	if p := &r.Published; flags&resultPublished != 0 {
 		f = unsigned(f, math.MaxUint16, &p.Shard).uvarint(&p.Index).uint32(&p.Pos).uint32(&p.Count).uvarint(&p.Offset).id(&p.Stream)

@@ -12,7 +12,7 @@ import (
 //
 //	fence    1 | resume | busy u8
 //	stage    2
-//	commit   3 | rows hash u64le | staged upload | first expiry | n | (intake, number) × n | n | (stream, version) × n | stream guard | delta | stream changes
+//	commit   3 | rows hash u64le | staged upload | first expiry | n | (session, number) × n | n | (stream, version) × n | stream guard | delta | stream changes
 //	outcome  4 | upload of the request | result
 const CmdTransaction Kind = 102
 
@@ -54,11 +54,11 @@ func (*StageOpen) AppendTo(b []byte) []byte { return stepEncoder(b, stepStage).b
 
 // RequestID names a command by its client session and number.
 type RequestID struct {
-	Intake IntakeID
-	Number uint64
+	Session SessionID
+	Number  uint64
 }
 
-func (id *RequestID) layout(f coder) coder { return f.uvarint((*uint64)(&id.Intake), &id.Number) }
+func (id *RequestID) layout(f coder) coder { return f.uvarint((*uint64)(&id.Session), &id.Number) }
 
 // TransactionCommit applies a transaction's changes, provided that the keys, streams and groups are still in the state against which the
 // leader validated it. Otherwise its result is errs.KeyChanged.

@@ -21,9 +21,9 @@ type Stamp struct {
 // NodeID is a member's identity: its name and the incarnation of its data directory ("n1.5f3a…").
 type NodeID string
 
-// IntakeID identifies a client session, in which one node process numbers its commands so that a retry is applied only once. Zero means no
+// SessionID identifies a client session, in which one node process numbers its commands so that a retry is applied only once. Zero means no
 // session: the command is applied each time it appears.
-type IntakeID uint64
+type SessionID uint64
 
 // StreamID is a position in a topic's log as Valkey clients see it ("ms-seq"). It strictly increases.
 type StreamID struct{ Ms, Seq uint64 }
@@ -67,17 +67,17 @@ type Kind uint8
 
 // The command kinds.
 const (
-	CmdInit       Kind = 1 // cluster id, secret and first feature level, once
-	CmdOpenIntake Kind = 2
-	CmdTick       Kind = 3 // only advances the clocks
-	CmdPublish    Kind = 4
-	CmdReceive    Kind = 5
-	CmdReceiveID  Kind = 6
-	CmdSettle     Kind = 7 // acknowledge, extend, release: by receipt
-	CmdShrink     Kind = 8
-	CmdExpand     Kind = 9
-	CmdAdvance    Kind = 10 // virtual clock
-	CmdLevel      Kind = 11 // feature level
+	CmdInit        Kind = 1 // cluster id, secret and first feature level, once
+	CmdOpenSession Kind = 2
+	CmdTick        Kind = 3 // only advances the clocks
+	CmdPublish     Kind = 4
+	CmdReceive     Kind = 5
+	CmdReceiveID   Kind = 6
+	CmdSettle      Kind = 7 // acknowledge, extend, release: by receipt
+	CmdShrink      Kind = 8
+	CmdExpand      Kind = 9
+	CmdAdvance     Kind = 10 // virtual clock
+	CmdLevel       Kind = 11 // feature level
 )
 
 // Command is one request as it travels in a raft entry. Encoded commands start with kind and version.
@@ -251,8 +251,8 @@ type Result struct {
 	Parked bool
 	// wrapped is set if this result is only a container for a transaction's encoded result: see Engine.Unwrap.
 	wrapped bool
-	// Intake is the ID of the client session that OpenIntake opened.
-	Intake IntakeID
+	// Session is the ID of the client session that OpenSession opened.
+	Session SessionID
 	// Published is the result of Publish.
 	Published Published
 	// Deliveries are the result of Receive and ReceiveID, without bodies (see Engine.Load).

@@ -5,13 +5,13 @@ import (
 	"slices"
 )
 
-// A Standing is how a deployment of an application relates to the group of one route. Zero means that
+// A DeploymentStatus is how a deployment of an application relates to the group of one route. Zero means that
 // it has the route and is not pruned, or is unknown. The values are stored.
-type Standing byte
+type DeploymentStatus byte
 
 const (
 	// Pruned is a pruned deployment that has the route.
-	Pruned Standing = 1 + iota
+	Pruned DeploymentStatus = 1 + iota
 	// Elsewhere is a deployment that has only other routes for the topic.
 	Elsewhere
 	// Unrouted is a deployment that has no route for the topic.
@@ -20,8 +20,8 @@ const (
 
 // A Roster is what a route's group knows of its application's deployments.
 type Roster struct {
-	// Standings has no zero values.
-	Standings map[string]Standing
+	// Statuses has no zero values.
+	Statuses map[string]DeploymentStatus
 	// Partial is set while the topic may have messages of deployments that predate the application's record.
 	Partial bool
 	// Sharing needs feature level 8, and implies Partial.
@@ -39,7 +39,7 @@ const (
 )
 
 // rosterEntry is the entry of an override's Extra that holds its Roster, from feature level 7. Its number
-// is 1, or 2 plus its Sharing if the roster is partial, and each name is a Standing followed by a deployment.
+// is 1, or 2 plus its Sharing if the roster is partial, and each name is a DeploymentStatus followed by a deployment.
 const rosterEntry = "roster"
 
 // WithRoster returns an override with another roster, or with nil without one.
@@ -50,8 +50,8 @@ func WithRoster(override Group, r *Roster) Group {
 		if r.Partial {
 			v.N = 2 + uint64(r.Sharing)
 		}
-		for _, name := range slices.Sorted(maps.Keys(r.Standings)) {
-			v.Names = append(v.Names, string([]byte{byte(r.Standings[name])})+name)
+		for _, name := range slices.Sorted(maps.Keys(r.Statuses)) {
+			v.Names = append(v.Names, string([]byte{byte(r.Statuses[name])})+name)
 		}
 	}
 	override.Extra = override.Extra.with(rosterEntry, v)
@@ -64,13 +64,13 @@ func RosterOf(override *Group) *Roster {
 	if v.N == 0 {
 		return nil
 	}
-	r := &Roster{Standings: make(map[string]Standing, len(v.Names)), Partial: v.N >= 2}
+	r := &Roster{Statuses: make(map[string]DeploymentStatus, len(v.Names)), Partial: v.N >= 2}
 	if r.Partial {
 		r.Sharing = Sharing(v.N - 2)
 	}
 	for _, name := range v.Names {
-		if len(name) > 1 && name[0] != 0 && Standing(name[0]) <= Unrouted {
-			r.Standings[name[1:]] = Standing(name[0])
+		if len(name) > 1 && name[0] != 0 && DeploymentStatus(name[0]) <= Unrouted {
+			r.Statuses[name[1:]] = DeploymentStatus(name[0])
 		}
 	}
 	return r
@@ -86,5 +86,5 @@ func (r *Roster) Equal(other *Roster) bool {
 	if r == nil || other == nil {
 		return r == other
 	}
-	return r.Partial == other.Partial && r.Sharing == other.Sharing && maps.Equal(r.Standings, other.Standings)
+	return r.Partial == other.Partial && r.Sharing == other.Sharing && maps.Equal(r.Statuses, other.Statuses)
 }

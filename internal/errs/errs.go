@@ -56,7 +56,7 @@ const (
 	ZonesUnavailable
 	Draining
 	OutcomeUnknown
-	IntakeClosed
+	SessionClosed
 	TooManyTopics
 	TooManyGroups
 	NotFound
@@ -148,7 +148,7 @@ var catalogue = [codeCount]Info{
 	ZonesUnavailable:    {"zones_unavailable", 429, None, "durability all was requested and a zone is unavailable", "wait for the zone, or publish with durability in-sync"},
 	Draining:            {"draining", 503, None, "the node is shutting down", "try another node"},
 	OutcomeUnknown:      {"outcome_unknown", 500, Unknown, "the request was proposed and its outcome is unknown", "retry with an idempotency key, or check the result before retrying"},
-	IntakeClosed:        {"intake_closed", 500, Unknown, "the session of the node that accepted the request expired before the result was known", "check the result before retrying"},
+	SessionClosed:       {"intake_closed", 500, Unknown, "the session of the node that accepted the request expired before the result was known", "check the result before retrying"},
 	TooManyTopics:       {"too_many_topics", 429, None, fmt.Sprintf("the cluster has reached its limit of %d topics", limits.TopicsMax), "delete unused topics"},
 	TooManyGroups:       {"too_many_groups", 429, None, fmt.Sprintf("the topic has reached its limit of %d consumer groups, or the group its limit of %d deployments", limits.GroupsPerTopicMax, limits.DeploymentsPerGroupMax), "delete unused consumer groups"},
 	NotFound:            {"not_found", 404, None, "no such path", "see docs/http.md"},

@@ -79,10 +79,10 @@ const (
 	UnsyncedAgeMax = 500 * time.Millisecond
 	// StallMax is the time without a completed disk sync, while data waits, after which a node stops its heartbeats and refuses requests.
 	StallMax = 2 * time.Second
-	// IntakeSilenceMax is the cluster time after which a node's idle session with the leader expires.
-	IntakeSilenceMax = 10 * time.Minute
-	// IntakeOpenMax bounds the commands of one node's session that await their outcome.
-	IntakeOpenMax = 1 << 16
+	// SessionSilenceMax is the cluster time after which a node's idle session with the leader expires.
+	SessionSilenceMax = 10 * time.Minute
+	// SessionOpenMax bounds the commands of one node's session that await their outcome.
+	SessionOpenMax = 1 << 16
 	// ConnectionRecordLife is the cluster time for which the results of a connector's connection outlive its last write.
 	ConnectionRecordLife = 10 * time.Minute
 	// ConnectionRecordsMax bounds the connections that have such a record.

@@ -261,16 +261,16 @@ func (c *Client) DeleteGroup(ctx context.Context, topic, group string) error {
 	return c.json(ctx, request{method: http.MethodDelete, path: adminGroup(topic, group)}, nil)
 }
 
-// Story returns what became of a message; with verify every node reads it from its own disk.
-func (c *Client) Story(ctx context.Context, topic, id string, verify bool) (wire.Story, error) {
-	return c.story(ctx, adminMessage(topic, id), verify)
+// Timeline returns what became of a message; with verify every node reads it from its own disk.
+func (c *Client) Timeline(ctx context.Context, topic, id string, verify bool) (wire.Timeline, error) {
+	return c.timeline(ctx, adminMessage(topic, id), verify)
 }
 
-func (c *Client) story(ctx context.Context, path string, verify bool) (wire.Story, error) {
+func (c *Client) timeline(ctx context.Context, path string, verify bool) (wire.Timeline, error) {
 	if verify {
-		return get[wire.Story](ctx, c, path+"?verify=true")
+		return get[wire.Timeline](ctx, c, path+"?verify=true")
 	}
-	return call[wire.Story](ctx, c, request{method: http.MethodGet, path: path, copies: true})
+	return call[wire.Timeline](ctx, c, request{method: http.MethodGet, path: path, copies: true})
 }
 
 // CancelDelayed cancels a delayed message.

@@ -12,8 +12,8 @@ import (
 )
 
 // FindMessage returns the timeline and the body of a message in any topic that the token may read.
-func (c *Client) FindMessage(ctx context.Context, id string, verify bool) (wire.Story, error) {
-	return c.story(ctx, "/v1/messages/"+url.PathEscape(id), verify)
+func (c *Client) FindMessage(ctx context.Context, id string, verify bool) (wire.Timeline, error) {
+	return c.timeline(ctx, "/v1/messages/"+url.PathEscape(id), verify)
 }
 
 func jobPath(topic, group, id string) string {

@@ -87,13 +87,13 @@ func TestClient(t *testing.T) {
 	c := connect(t, client.Config{Servers: []string{n.URL()}})
 	admin, _ := api.New(api.Options{Servers: []string{n.URL()}})
 	t.Cleanup(admin.Close)
-	state := func(t *testing.T, topic, id string) wire.GroupStory {
+	state := func(t *testing.T, topic, id string) wire.GroupTimeline {
 		t.Helper()
-		story, err := admin.Story(t.Context(), topic, id, false)
-		if err != nil || len(story.Groups) != 1 {
-			t.Fatalf("%+v, %v", story, err)
+		timeline, err := admin.Timeline(t.Context(), topic, id, false)
+		if err != nil || len(timeline.Groups) != 1 {
+			t.Fatalf("%+v, %v", timeline, err)
 		}
-		return story.Groups[0]
+		return timeline.Groups[0]
 	}
 	run := func(topic string, test func(t *testing.T, topic string)) {
 		t.Run(topic, func(t *testing.T) { t.Parallel(); test(t, topic) })

@@ -46,7 +46,7 @@ type Status struct {
 	FirstError string
 }
 
-func statusOf(g wire.GroupStory) Status {
+func statusOf(g wire.GroupTimeline) Status {
 	if !slices.Contains([]string{"delayed", "ready", "leased", "waiting", "parked", "acknowledged", "cancelled", "lost", "replaced"}, g.State) {
 		g.State = "unknown"
 	}
@@ -58,14 +58,14 @@ func (c *Client) Status(ctx context.Context, topic, id, group string) (Status, e
 	if err := checkID(id); err != nil {
 		return Status{}, err
 	}
-	timeline, err := c.api.Story(ctx, c.topic(topic), id, false)
+	timeline, err := c.api.Timeline(ctx, c.topic(topic), id, false)
 	if err != nil && !refusedWith(err, errs.MessageNotFound, errs.TopicNotFound) {
 		return Status{}, convert(ctx, err)
 	}
-	if i := slices.IndexFunc(timeline.Groups, func(g wire.GroupStory) bool { return g.Group == group }); i >= 0 {
+	if i := slices.IndexFunc(timeline.Groups, func(g wire.GroupTimeline) bool { return g.Group == group }); i >= 0 {
 		return statusOf(timeline.Groups[i]), nil
 	}
-	return statusOf(wire.GroupStory{State: timeline.State}), nil
+	return statusOf(wire.GroupTimeline{State: timeline.State}), nil
 }
 
 // Found is a message that [Client.Find] has found.

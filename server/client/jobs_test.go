@@ -65,8 +65,8 @@ func TestSharedBatchSurvivesALostResponseAndARefusedMessage(t *testing.T) {
 		if i == 150 && errors.Is(r.Err, client.ErrInvalid) {
 			continue
 		}
-		if story, err := admin.Story(t.Context(), "t", r.ID, false); err != nil || story.Headers["n"] != strconv.Itoa(i) {
-			t.Fatalf("message %d: %+v has %v, %v", i, r, story.Headers, err)
+		if timeline, err := admin.Timeline(t.Context(), "t", r.ID, false); err != nil || timeline.Headers["n"] != strconv.Itoa(i) {
+			t.Fatalf("message %d: %+v has %v, %v", i, r, timeline.Headers, err)
 		}
 	}
 	if topic, _ := admin.Topic(t.Context(), "t"); topic.Stored != 299 {

@@ -135,7 +135,7 @@ func (n *Node) start(ctx context.Context) error {
 		return err
 	}
 	n.HTTPAddr, n.ValkeyAddr, n.peerAddr = cfg.HTTPAddr, cfg.ValkeyAddr, cfg.PeerAddr
-	keeper, err := n.openPeerTLS(ctx, &cfg)
+	certs, err := n.openPeerTLS(ctx, &cfg)
 	if err != nil {
 		return err
 	}
@@ -153,8 +153,8 @@ func (n *Node) start(ctx context.Context) error {
 		return err
 	}
 	n.onClose(func() { _ = n.Raft.Close() }) // Shutdown reports the error
-	if keeper != nil {
-		n.background(func(ctx context.Context) { keeper.Follow(ctx, n.Raft) })
+	if certs != nil {
+		n.background(func(ctx context.Context) { certs.Follow(ctx, n.Raft) })
 	}
 
 	if err := n.adaptRehearsal(ctx); err != nil {
@@ -242,8 +242,8 @@ func (n *Node) listen(ctx context.Context, flag, addr string, advertised *string
 	return listeners, nil
 }
 
-// openPeerTLS sets up TLS between nodes. It returns a keeper if the certificate comes from the cluster's own CA.
-func (n *Node) openPeerTLS(ctx context.Context, cfg *raft.Config) (keeper *nodecert.Keeper, err error) {
+// openPeerTLS sets up TLS between nodes. It returns a certificate manager if the certificate comes from the cluster's own CA.
+func (n *Node) openPeerTLS(ctx context.Context, cfg *raft.Config) (certs *nodecert.Manager, err error) {
 	c := &n.cfg
 	if c.PeerTLS != (raft.PeerFiles{}) {
 		if cfg.PeerTLS, err = raft.PeerTLS(c.PeerTLS); err != nil {
@@ -253,16 +253,16 @@ func (n *Node) openPeerTLS(ctx context.Context, cfg *raft.Config) (keeper *nodec
 	if !c.ownCertificates() {
 		return nil, nil
 	}
-	keeper, err = nodecert.Open(ctx, nodecert.Options{Dir: cfg.Dir, Name: cfg.Name, Token: c.PeerToken, Join: cfg.Join, Logger: n.log.Named("certificate")})
+	certs, err = nodecert.Open(ctx, nodecert.Options{Dir: cfg.Dir, Name: cfg.Name, Token: c.PeerToken, Join: cfg.Join, Logger: n.log.Named("certificate")})
 	if err != nil {
 		return nil, err
 	}
-	cfg.PeerTLS, cfg.Enrol = keeper.TLS(), keeper.Enrol
+	cfg.PeerTLS, cfg.Enrol = certs.TLS(), certs.Enrol
 	n.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "tercet_peer_certificate_expiry_timestamp_seconds",
 		Help: "When the certificate that this node shows the others expires. The node renews it when a third of its life is left.",
-	}, func() float64 { return float64(keeper.NotAfter().Unix()) }))
-	return keeper, nil
+	}, func() float64 { return float64(certs.NotAfter().Unix()) }))
+	return certs, nil
 }
 
 // serveHTTP starts the HTTP server, push delivery, schedules and the notices of dead letters.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/engine/proto/census"
+	"tercet.dev/tercet/engine/proto/inventory"
 	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/server/doctor/finding"
@@ -330,7 +330,7 @@ func checkGroups(f *Facts, report report) string {
 	}
 	slices.SortFunc(f.OldGroups, func(a, b wire.Group) int { return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Name, b.Name)) })
 	for _, g := range f.OldGroups {
-		if f.isOutbox(g.Topic) || g.Name == census.UnroutedGroup { // other checks report these
+		if f.isOutbox(g.Topic) || g.Name == inventory.UnroutedGroup { // other checks report these
 			continue
 		}
 		unasked, unpin := f.unaskedFor(&g)

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/engine/proto/census"
+	"tercet.dev/tercet/engine/proto/inventory"
 	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/server/wire"
@@ -43,7 +43,7 @@ func checkLosses(f *Facts, report report) string {
 				g.Name, g.Topic, g.ParkedUndeliveredPercent),
 				"repair the consumer and run "+shell.Code("tercet parked redrive %s %s --all", g.Topic, g.Name)+", or raise parkedUndeliveredBytesMax")
 		}
-		if g.Name == census.UnroutedGroup && g.LostByReason["expired"] > 0 {
+		if g.Name == inventory.UnroutedGroup && g.LostByReason["expired"] > 0 {
 			report(Warning, fmt.Sprintf("topic %q has no consumer group, and has lost %d of its messages", g.Topic, g.LostByReason["expired"]),
 				"correct the name in its publisher and run "+shell.Code("tercet topic delete %s", g.Topic)+", or start its consumer")
 			continue

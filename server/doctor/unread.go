@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"tercet.dev/tercet/engine/proto/census"
+	"tercet.dev/tercet/engine/proto/inventory"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
@@ -41,7 +41,7 @@ type Unread struct {
 func (f *Facts) gatherUnread(ctx context.Context, c *api.Client, stuckAfter time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, unreadTimeout)
 	defer cancel()
-	f.LossyGroups = slices.DeleteFunc(f.LossyGroups, func(g wire.Group) bool { return g.Name == census.UnroutedGroup && f.isRead(ctx, c, g.Topic) })
+	f.LossyGroups = slices.DeleteFunc(f.LossyGroups, func(g wire.Group) bool { return g.Name == inventory.UnroutedGroup && f.isRead(ctx, c, g.Topic) })
 	var candidates []Unread
 	for _, g := range f.OldGroups {
 		if g.Ready > 0 && g.SubscriptionSettings == nil { // the planner reports on pushed groups

@@ -66,11 +66,11 @@ func (r *refusal) Error() string { return r.reason }
 func refuse(format string, args ...any) error { return &refusal{fmt.Sprintf(format, args...)} }
 
 // Enrol serves one newcomer, whom nothing is known of yet, and closes the connection.
-func (k *Keeper) Enrol(ctx context.Context, conn net.Conn) {
+func (m *Manager) Enrol(ctx context.Context, conn net.Conn) {
 	defer conn.Close()
 	select {
-	case k.newcomers <- struct{}{}:
-		defer func() { <-k.newcomers }()
+	case m.newcomers <- struct{}{}:
+		defer func() { <-m.newcomers }()
 	default:
 		return
 	}
@@ -84,7 +84,7 @@ func (k *Keeper) Enrol(ctx context.Context, conn net.Conn) {
 		return
 	}
 	var reply enrolReply
-	certificate, others, err := k.admit(ctx, &q)
+	certificate, others, err := m.admit(ctx, &q)
 	var final *refusal
 	switch {
 	case err == nil:
@@ -92,10 +92,10 @@ func (k *Keeper) Enrol(ctx context.Context, conn net.Conn) {
 		for _, c := range others {
 			reply.Trust = append(reply.Trust, c.Raw)
 		}
-		k.o.Logger.Info("a node obtained its certificate", "node", q.Node, "token", q.Token, "from", conn.RemoteAddr().String())
+		m.o.Logger.Info("a node obtained its certificate", "node", q.Node, "token", q.Token, "from", conn.RemoteAddr().String())
 	case errors.As(err, &final):
 		reply.Error, reply.Final = final.reason, true
-		k.o.Logger.Warn("a node was refused a certificate", "from", conn.RemoteAddr().String(), "reason", final.reason)
+		m.o.Logger.Warn("a node was refused a certificate", "from", conn.RemoteAddr().String(), "reason", final.reason)
 	default:
 		reply.Error = errs.From(err).Error()
 	}
@@ -103,8 +103,8 @@ func (k *Keeper) Enrol(ctx context.Context, conn net.Conn) {
 }
 
 // admit uses a token up and signs. It returns the authorities to trust beside the one that signed.
-func (k *Keeper) admit(ctx context.Context, q *enrolRequest) (certificate []byte, others []*x509.Certificate, err error) {
-	backend := k.backend.Load()
+func (m *Manager) admit(ctx context.Context, q *enrolRequest) (certificate []byte, others []*x509.Certificate, err error) {
+	backend := m.backend.Load()
 	if backend == nil {
 		return nil, nil, errs.Of(errs.NoLeader)
 	}
@@ -114,25 +114,25 @@ func (k *Keeper) admit(ctx context.Context, q *enrolRequest) (certificate []byte
 		return nil, nil, err
 	case h == nil:
 		return nil, nil, errs.New(errs.NoLeader, "the cluster has no CA yet")
-	case !h.cert.Equal(k.current.Load().authority):
+	case !h.cert.Equal(m.current.Load().authority):
 		// The newcomer believes the authority that this node has shown it, and no other.
 		return nil, nil, errs.New(errs.Overloaded, "the cluster's CA is being rotated")
 	}
 	for {
-		public, err := k.useToken(ctx, *backend, q)
+		public, err := m.useToken(ctx, *backend, q)
 		switch {
 		case errs.CodeOf(err) == errs.Conflict:
 			continue
 		case err != nil:
 			return nil, nil, err
 		}
-		certificate, err = h.issue(q.Node, public, k.o.now())
+		certificate, err = h.issue(q.Node, public, m.o.now())
 		return certificate, h.others(), err
 	}
 }
 
 // useToken checks a token and marks it as used. The error is a conflict if the token has changed meanwhile.
-func (k *Keeper) useToken(ctx context.Context, b Backend, q *enrolRequest) (public crypto.PublicKey, err error) {
+func (m *Manager) useToken(ctx context.Context, b Backend, q *enrolRequest) (public crypto.PublicKey, err error) {
 	if id, err := hex.DecodeString(q.Token); err != nil || len(id) != 8 {
 		return nil, refuse("the cluster does not know this token")
 	}
@@ -166,7 +166,7 @@ func (k *Keeper) useToken(ctx context.Context, b Backend, q *enrolRequest) (publ
 	switch {
 	case len(t.Used) > 0 && !bytes.Equal(t.Used, used[:]):
 		return nil, refuse("the token has been used")
-	case k.o.now().After(t.Expires):
+	case m.o.now().After(t.Expires):
 		return nil, refuse("the token expired at %s", t.Expires.UTC().Format(time.RFC3339))
 	case len(t.Used) > 0:
 		return public, nil
@@ -180,43 +180,43 @@ func (k *Keeper) useToken(ctx context.Context, b Backend, q *enrolRequest) (publ
 }
 
 // join asks members for a certificate until one signs it or refuses.
-func (k *Keeper) join(ctx context.Context, token *joining) error {
-	if len(k.o.Join) == 0 {
+func (m *Manager) join(ctx context.Context, token *joining) error {
+	if len(m.o.Join) == 0 {
 		return &raft.StartError{Kind: raft.ErrRefused, Message: "a join token needs --join", Remedy: "add --join H:P[,H:P]"}
 	}
-	key, err := k.pendingKey()
+	key, err := m.pendingKey()
 	if err != nil {
 		return err
 	}
-	request, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{Subject: pkix.Name{CommonName: k.o.Name}}, key)
+	request, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{Subject: pkix.Name{CommonName: m.o.Name}}, key)
 	if err != nil {
 		return err
 	}
-	q := &enrolRequest{Token: token.key(), Secret: token.secret[:], Node: k.o.Name, Request: request}
+	q := &enrolRequest{Token: token.key(), Secret: token.secret[:], Node: m.o.Name, Request: request}
 	t := time.NewTicker(enrolEvery)
 	defer t.Stop()
 	said := ""
 	for {
 		var last error
-		for _, address := range k.o.Join {
+		for _, address := range m.o.Join {
 			leaf, authorities, err := ask(ctx, address, token, q)
 			var final *refusal
 			switch {
 			case err == nil:
-				if err := k.use(key, leaf, authorities...); err != nil {
+				if err := m.use(key, leaf, authorities...); err != nil {
 					return err
 				}
-				k.o.Logger.Info("obtained the node's certificate", "from", address, "expires", k.NotAfter().UTC())
-				return k.o.fs.Remove(k.path(pendingFile))
+				m.o.Logger.Info("obtained the node's certificate", "from", address, "expires", m.NotAfter().UTC())
+				return m.o.fs.Remove(m.path(pendingFile))
 			case errors.As(err, &final):
 				return &raft.StartError{Kind: raft.ErrRefused, Message: fmt.Sprintf("%s: %s", address, final.reason),
-					Remedy: shell.Command("tercet cluster token create %s --server URL", k.o.Name)}
+					Remedy: shell.Command("tercet cluster token create %s --server URL", m.o.Name)}
 			}
 			last = fmt.Errorf("%s: %w", address, err)
 		}
 		if last != nil && last.Error() != said {
 			said = last.Error()
-			k.o.Logger.Warn("waiting for a member to sign the node's certificate", "why", last)
+			m.o.Logger.Warn("waiting for a member to sign the node's certificate", "why", last)
 		}
 		select {
 		case <-t.C:

@@ -40,11 +40,11 @@ type clock struct{ ahead atomic.Int64 }
 func (c *clock) now() time.Time          { return time.Now().Add(time.Duration(c.ahead.Load())) }
 func (c *clock) advance(d time.Duration) { c.ahead.Add(int64(d)) }
 
-// member is a keeper that serves newcomers at an address, above a cluster of one.
+// member is a manager that serves newcomers at an address, above a cluster of one.
 type member struct {
 	t       *testing.T
 	backend Backend
-	keeper  *Keeper
+	manager *Manager
 	clock   *clock
 	address string
 	tokens  tokens
@@ -59,20 +59,20 @@ func found(t *testing.T, ahead time.Duration) *member {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	var err error
-	m.keeper, err = Open(ctx, Options{Dir: t.TempDir(), Name: "n1", Token: NewFounding(m.clock.now()), now: m.clock.now})
+	m.manager, err = Open(ctx, Options{Dir: t.TempDir(), Name: "n1", Token: NewFounding(m.clock.now()), now: m.clock.now})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := m.keeper.handOver(ctx, m.backend); err != nil {
+	if err := m.manager.handOver(ctx, m.backend); err != nil {
 		t.Fatal(err)
 	}
-	m.keeper.backend.Store(&m.backend)
-	m.address = serve(t, m.keeper)
+	m.manager.backend.Store(&m.backend)
+	m.address = serve(t, m.manager)
 	return m
 }
 
-// serve accepts connections as the peer address does: those that negotiated a protocol are the keeper's.
-func serve(t *testing.T, k *Keeper) string {
+// serve accepts connections as the peer address does: those that negotiated a protocol are the manager's.
+func serve(t *testing.T, k *Manager) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -147,7 +147,7 @@ func (m *member) create(node string, life time.Duration) wire.CreatedJoinToken {
 }
 
 // join has a node ask for its certificate.
-func (m *member) join(dir, name, token string) (*Keeper, error) {
+func (m *member) join(dir, name, token string) (*Manager, error) {
 	m.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
@@ -185,7 +185,7 @@ func TestJoin(t *testing.T) {
 	if err := greet(m.address, k.TLS()); err != nil {
 		t.Errorf("the new node is not taken: %v", err)
 	}
-	if err := greet(serve(t, k), m.keeper.TLS()); err != nil {
+	if err := greet(serve(t, k), m.manager.TLS()); err != nil {
 		t.Errorf("the new node is not believed: %v", err)
 	}
 	if _, err := os.Stat(filepath.Join(dir, dirName, pendingFile)); !os.IsNotExist(err) {
@@ -200,7 +200,7 @@ func TestJoin(t *testing.T) {
 	wrongSecret, wrongID, expired, elsewhere := m.token("n5", time.Hour), m.token("n5", time.Hour), m.token("n5", time.Minute), m.token("n5", time.Hour)
 	wrongSecret.secret[3] ^= 1
 	wrongID.id[3] ^= 1
-	elsewhere.fingerprint = fingerprint(other.keeper.current.Load().authority)
+	elsewhere.fingerprint = fingerprint(other.manager.current.Load().authority)
 	revoked := m.create("n5", time.Hour)
 	if err := propose(context.Background(), m.tokens.b, &proto.Document{Table: tokenTable, Key: revoked.ID, Delete: true}); err != nil {
 		t.Fatal(err)
@@ -282,7 +282,7 @@ func TestJoinOnce(t *testing.T) {
 // TestFounding: founding nodes that share nothing but the token believe each other, and nobody else.
 func TestFounding(t *testing.T) {
 	token := NewFounding(time.Now())
-	open := func(name, token string) *Keeper {
+	open := func(name, token string) *Manager {
 		k, err := Open(context.Background(), Options{Dir: t.TempDir(), Name: name, Token: token})
 		if err != nil {
 			t.Fatal(err)
@@ -401,7 +401,7 @@ func TestRenew(t *testing.T) {
 	if _, err := k.renew(ctx, leaderless{m.backend}); err != nil || !k.NotAfter().After(m.clock.now()) {
 		t.Errorf("the certificate still ends at %v, %v", k.NotAfter(), err)
 	}
-	if _, err := m.keeper.renew(ctx, m.backend); err != nil {
+	if _, err := m.manager.renew(ctx, m.backend); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -423,7 +423,7 @@ func TestClockAhead(t *testing.T) {
 func TestRotate(t *testing.T) {
 	m := found(t, 0)
 	ctx := context.Background()
-	before, early, late := m.keeper.current.Load(), m.create("n4", time.Hour).Token, m.create("n5", time.Hour).Token
+	before, early, late := m.manager.current.Load(), m.create("n4", time.Hour).Token, m.create("n5", time.Hour).Token
 	h, err := storedOf(ctx, m.backend)
 	if err != nil {
 		t.Fatal(err)
@@ -445,20 +445,20 @@ func TestRotate(t *testing.T) {
 	address := serve(t, n4)
 	// Each look does one thing: say that this node is ready, or go on to the next step.
 	for looks, rotating := 0, true; rotating; looks++ {
-		if rotating, err = m.keeper.renew(ctx, m.backend); err != nil || looks > 5 {
+		if rotating, err = m.manager.renew(ctx, m.backend); err != nil || looks > 5 {
 			t.Fatalf("after %d looks: %v", looks, err)
 		}
 		if !rotating {
 			break
 		}
-		if err := greet(address, m.keeper.TLS()); err != nil {
+		if err := greet(address, m.manager.TLS()); err != nil {
 			t.Errorf("look %d: a node that joined meanwhile and the member: %v", looks, err)
 		}
 		if err := greet(m.address, n4.TLS()); err != nil {
 			t.Errorf("look %d: the member and a node that joined meanwhile: %v", looks, err)
 		}
 	}
-	after := m.keeper.current.Load()
+	after := m.manager.current.Load()
 	if !after.authority.Equal(next.next.cert) || len(after.others) != 0 {
 		t.Errorf("the node trusts %d authorities beside its own", len(after.others))
 	}
@@ -477,7 +477,7 @@ func TestRotate(t *testing.T) {
 	if _, err := m.join(t.TempDir(), "n5", late); err == nil || !strings.Contains(err.Error(), "CA was rotated") {
 		t.Errorf("a token of the old authority: %v", err)
 	}
-	again, err := Open(ctx, m.keeper.o)
+	again, err := Open(ctx, m.manager.o)
 	if err != nil || !again.current.Load().authority.Equal(after.authority) {
 		t.Errorf("started again: %v", err)
 	}

@@ -20,11 +20,11 @@ func IssueFromState(dir, name string, e *engine.Engine) error {
 	if err != nil {
 		return err
 	}
-	k := &Keeper{o: Options{Dir: dir, Name: name, fs: disk.OS(), now: time.Now}}
-	if err := k.o.fs.MkdirAll(k.path("")); err != nil {
+	m := &Manager{o: Options{Dir: dir, Name: name, fs: disk.OS(), now: time.Now}}
+	if err := m.o.fs.MkdirAll(m.path("")); err != nil {
 		return err
 	}
-	return k.selfIssue(h.authority, h.others()...)
+	return m.selfIssue(h.authority, h.others()...)
 }
 
 // ReplaceAuthority returns the command that makes a founding token's CA that of a restored cluster.

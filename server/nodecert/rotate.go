@@ -122,24 +122,24 @@ func (h *held) put(ctx context.Context, b Backend, revision uint64) error {
 }
 
 // conform has the node trust, and show a certificate of, what the cluster says.
-func (k *Keeper) conform(h *held) error {
-	c := k.current.Load()
+func (m *Manager) conform(h *held) error {
+	c := m.current.Load()
 	others := h.others()
 	switch {
-	case !c.authority.Equal(h.cert), k.NotAfter().Sub(k.o.now()) <= renewBefore:
-		if err := k.selfIssue(h.authority, others...); err != nil {
+	case !c.authority.Equal(h.cert), m.NotAfter().Sub(m.o.now()) <= renewBefore:
+		if err := m.selfIssue(h.authority, others...); err != nil {
 			return err
 		}
-		k.o.Logger.Info("the node's certificate was renewed", "expires", k.NotAfter().UTC())
+		m.o.Logger.Info("the node's certificate was renewed", "expires", m.NotAfter().UTC())
 	case !slices.EqualFunc(c.others, others, (*x509.Certificate).Equal):
-		return k.use(c.pair.PrivateKey.(ed25519.PrivateKey), c.pair.Leaf.Raw, append([]*x509.Certificate{c.authority}, others...)...)
+		return m.use(c.pair.PrivateKey.(ed25519.PrivateKey), c.pair.Leaf.Raw, append([]*x509.Certificate{c.authority}, others...)...)
 	}
 	return nil
 }
 
 // step takes part in a rotation, once this node conforms: it says so, and the leader goes on when all members have. The
 // leader alone, because it knows all members.
-func (k *Keeper) step(ctx context.Context, b Backend, h *held) error {
+func (m *Manager) step(ctx context.Context, b Backend, h *held) error {
 	s := b.Status()
 	me := memberKey(s.ID, s.Incarnation)
 	next := *h
@@ -152,7 +152,7 @@ func (k *Keeper) step(ctx context.Context, b Backend, h *held) error {
 		return nil
 	default:
 		next = *h.advanced()
-		k.o.Logger.Info("all members completed a step of the CA rotation", "authority", fingerprintText(next.cert), "finished", !next.rotating())
+		m.o.Logger.Info("all members completed a step of the CA rotation", "authority", fingerprintText(next.cert), "finished", !next.rotating())
 	}
 	err := next.put(ctx, b, h.revision)
 	if errs.CodeOf(err) == errs.Conflict {

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/census"
+	"tercet.dev/tercet/engine/proto/inventory"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server"
@@ -95,7 +95,7 @@ func (d *Dispatcher) serveApplication(call *server.Call) (int, any, error) {
 		}
 	}
 	ctx := call.Context()
-	clock, err := d.censusHere(ctx, census.Request{})
+	clock, err := d.inventoryHere(ctx, inventory.Request{})
 	if err != nil {
 		return 0, nil, err
 	}

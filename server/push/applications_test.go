@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/census"
+	"tercet.dev/tercet/engine/proto/inventory"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/server/wire"
 )
@@ -53,8 +53,8 @@ func TestTopicWithoutAGroupCountsAnApplicationsLosses(t *testing.T) {
 	r.publish("other", "m", wire.HeaderDeployment, "unknown")
 	r.advance(2 * time.Minute)
 	r.advance(time.Hour)
-	check("mail", census.UnroutedGroup+": 1 ready, 1 lost")
-	check("later", census.UnroutedGroup+": 0 ready, 1 lost")
+	check("mail", inventory.UnroutedGroup+": 1 ready, 1 lost")
+	check("later", inventory.UnroutedGroup+": 0 ready, 1 lost")
 	check("other", "")
 	if left, err := r.d.Drained(t.Context(), "first"); err != nil || !left.Drained || len(left.Unrouted) != 1 {
 		t.Errorf("the first deployment has %+v, %v", left, err)
@@ -63,7 +63,7 @@ func TestTopicWithoutAGroupCountsAnApplicationsLosses(t *testing.T) {
 	url := newEndpointServer(t).URL
 	record(wire.ApplicationDeployment{ID: "second", Routes: []wire.ApplicationRoute{{Topic: "mail", ConsumerGroup: "g", Endpoint: url}}})
 	r.create(wire.Subscription{Topic: "mail", ConsumerGroup: "g", URL: url, DeploymentID: "second", Source: "shop"})
-	if _, err := apply(t.Context(), r.node, &proto.GroupSet{Topic: "mail", Group: census.UnroutedGroup, Create: true}); !missing(err) {
+	if _, err := apply(t.Context(), r.node, &proto.GroupSet{Topic: "mail", Group: inventory.UnroutedGroup, Create: true}); !missing(err) {
 		t.Errorf("a late creation: %v", err)
 	}
 	check("mail", "g: 1 ready, 0 lost")
@@ -80,7 +80,7 @@ func TestTopicWithoutAGroupIsFoundOnTheRealClock(t *testing.T) {
 	r.publish("t", "m", wire.HeaderDeployment, "d")
 	// A minute is the shortest retention.
 	if err := testenv.Poll(time.Minute, func() error {
-		_, err := r.node.Query(t.Context(), proto.Query{Kind: proto.QueryGroup, Topic: "t", Group: census.UnroutedGroup, Max: 1})
+		_, err := r.node.Query(t.Context(), proto.Query{Kind: proto.QueryGroup, Topic: "t", Group: inventory.UnroutedGroup, Max: 1})
 		return err
 	}); err != nil {
 		t.Error(err)

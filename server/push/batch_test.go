@@ -84,7 +84,7 @@ func TestBatchFormatAndResults(t *testing.T) {
 	r.advance(940 * time.Second)
 	app.next().reply(200, "", fmt.Sprintf(`{"results":[{"id":%q,"status":"retry","error":"no such user"}]}`, ids[1]))
 	until(t, "the dead letter", func() error {
-		if m, err := r.Story(t.Context(), "t", ids[1], false); err != nil || m.Groups[0].State != "parked" || m.Groups[0].LastError != "no such user" {
+		if m, err := r.Timeline(t.Context(), "t", ids[1], false); err != nil || m.Groups[0].State != "parked" || m.Groups[0].LastError != "no such user" {
 			return fmt.Errorf("%+v, %w", m, err)
 		}
 		return nil

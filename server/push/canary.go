@@ -139,10 +139,10 @@ func (c *canaries) candidates() map[*topicWorker]*candidate {
 			continue
 		}
 		a, err := l.peek(proto.QueryNewestUndelivered)
-		if err != nil || a.Story == nil {
+		if err != nil || a.Timeline == nil {
 			continue
 		}
-		if m := candidateOf(l, &a.Story.Message, nil); newest[l] == nil || m.offset > newest[l].offset {
+		if m := candidateOf(l, &a.Timeline.Message, nil); newest[l] == nil || m.offset > newest[l].offset {
 			newest[l] = m
 		}
 	}

@@ -125,7 +125,7 @@ func (q *memoryQueue) Query(_ context.Context, query proto.Query) (a proto.Answe
 	case proto.QueryNewestUndelivered:
 		for off := range uint64(len(q.bodies)) {
 			if !q.taken[off] {
-				a.Story = &proto.Story{Message: q.delivery(off)}
+				a.Timeline = &proto.Timeline{Message: q.delivery(off)}
 			}
 		}
 	case proto.QueryGroupLimit:
@@ -134,7 +134,7 @@ func (q *memoryQueue) Query(_ context.Context, query proto.Query) (a proto.Answe
 		}
 	case proto.QueryGrant: // no handler extends its lease
 		length := q.extendedAt[query.From].Sub(q.leasedAt[query.From]) + leaseDefault*time.Second
-		a.Next, a.Story = 1, &proto.Story{Groups: []proto.GroupStory{{Count: 1, LeasedAt: -length.Milliseconds()}}}
+		a.Next, a.Timeline = 1, &proto.Timeline{Groups: []proto.GroupTimeline{{Count: 1, LeasedAt: -length.Milliseconds()}}}
 	}
 	return a, nil
 }

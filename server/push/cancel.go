@@ -28,7 +28,7 @@ func (p *push) closeIfCancelled(ctx context.Context, lease proto.Query, end cont
 
 // leaseCancelled reports whether the answer to a proto.QueryGrant has the lease of a cancelled message.
 func leaseCancelled(a *proto.Answer) bool {
-	return a.Story != nil && a.Story.Groups[0].State == proto.StateCancelled
+	return a.Timeline != nil && a.Timeline.Groups[0].State == proto.StateCancelled
 }
 
 // abandon ends the lease of a cancelled message that no handler has seen, so that its key does not wait for the lease's end.

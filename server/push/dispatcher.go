@@ -183,7 +183,7 @@ func New(o Options) (*Dispatcher, error) {
 	d.backend.OnAsk(workSubject, d.answerWork)
 	d.backend.OnAsk(configureSubject, d.answerConfigure)
 	d.backend.OnAsk(reconcileSubject, d.answerReconcile)
-	d.backend.OnAsk(censusSubject, d.answerCensus)
+	d.backend.OnAsk(inventorySubject, d.answerInventory)
 	d.retirer.d, d.unrouted.d = d, d
 	d.backend.OnAsk(retireSubject, d.retirer.answer)
 	return d, nil

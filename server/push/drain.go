@@ -10,7 +10,7 @@ import (
 	"sync"
 
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/census"
+	"tercet.dev/tercet/engine/proto/inventory"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -154,7 +154,7 @@ func (d *Dispatcher) Drained(ctx context.Context, deployment string) (out wire.D
 		if err != nil {
 			return out, err
 		}
-		page, err := d.census(ctx, true, deployment)
+		page, err := d.inventory(ctx, true, deployment)
 		if page == nil { // a cell that is down fails the count only if it has one of the subscriptions' topics
 			return out, err
 		}
@@ -249,7 +249,7 @@ func (d *Dispatcher) deployments(ctx context.Context, readable func(topic string
 	slices.Sort(ids)
 	for _, deployment := range slices.Compact(ids) {
 		own, subscribed := groups[deployment]
-		u := cmp.Or(usages[deployment], new(census.Usage))
+		u := cmp.Or(usages[deployment], new(inventory.Usage))
 		members := c.membersWith(deployment)
 		hosted, err := d.hosted(ctx, c, members...)
 		if err != nil {

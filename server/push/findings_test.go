@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/census"
+	"tercet.dev/tercet/engine/proto/inventory"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server/wire"
@@ -17,7 +17,7 @@ type threePages struct{ *raft.Node }
 
 func (b threePages) Query(ctx context.Context, q proto.Query) (proto.Answer, error) {
 	if q.Kind == proto.QueryOverlap {
-		return proto.Answer{Census: &census.Page{Overlap: 1}, Next: (q.From + 1) % 3}, nil
+		return proto.Answer{Inventory: &inventory.Page{Overlap: 1}, Next: (q.From + 1) % 3}, nil
 	}
 	return b.Node.Query(ctx, q)
 }

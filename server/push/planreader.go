@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/census"
+	"tercet.dev/tercet/engine/proto/inventory"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/wire"
@@ -102,26 +102,26 @@ func (r *planReader) Left(topic, group, deployment string) wire.DrainGroup {
 	})
 }
 
-func (r *planReader) Overlap(topic, group, deployment string, o census.Overlap, from uint64) (count, next uint64) {
+func (r *planReader) Overlap(topic, group, deployment string, o inventory.Overlap, from uint64) (count, next uint64) {
 	a := r.query(proto.Query{Kind: proto.QueryOverlap, Topic: topic, Group: group, Deployment: deployment, From: from,
-		Census: &census.Request{Overlap: &o}})
-	if a.Census == nil {
+		Inventory: &inventory.Request{Overlap: &o}})
+	if a.Inventory == nil {
 		return 0, 0
 	}
-	return a.Census.Overlap, a.Next
+	return a.Inventory.Overlap, a.Next
 }
 
-func (r *planReader) Unfinished(deployments []string) map[string][]census.Group {
+func (r *planReader) Unfinished(deployments []string) map[string][]inventory.Group {
 	if len(deployments) == 0 {
 		return nil
 	}
-	page := attempt(r, func(ctx context.Context, _ Backend) (*census.Page, error) {
-		return r.d.census(ctx, true, deployments...)
+	page := attempt(r, func(ctx context.Context, _ Backend) (*inventory.Page, error) {
+		return r.d.inventory(ctx, true, deployments...)
 	})
 	if page == nil {
 		return nil
 	}
-	groups := map[string][]census.Group{}
+	groups := map[string][]inventory.Group{}
 	for i, id := range deployments {
 		groups[id] = page.Usages[i].Groups
 	}

@@ -107,7 +107,7 @@ type leaseBackend struct {
 }
 
 func (b leaseBackend) Query(_ context.Context, q proto.Query) (proto.Answer, error) {
-	if q.Kind == proto.QueryStory {
+	if q.Kind == proto.QueryTimeline {
 		return b.timeline, nil
 	}
 	return b.lease, nil
@@ -115,16 +115,16 @@ func (b leaseBackend) Query(_ context.Context, q proto.Query) (proto.Answer, err
 
 // The push has leased its message for a minute, with epoch 1.
 func TestLeaseHolder(t *testing.T) {
-	answer := func(epoch uint64, g proto.GroupStory) proto.Answer {
-		return proto.Answer{Next: epoch, Story: &proto.Story{Groups: []proto.GroupStory{g}}}
+	answer := func(epoch uint64, g proto.GroupTimeline) proto.Answer {
+		return proto.Answer{Next: epoch, Timeline: &proto.Timeline{Groups: []proto.GroupTimeline{g}}}
 	}
 	leased := func(epoch uint64, seconds int64) proto.Answer {
-		return answer(epoch, proto.GroupStory{LeasedUntil: 1000 * seconds})
+		return answer(epoch, proto.GroupTimeline{LeasedUntil: 1000 * seconds})
 	}
 	acked := func(group string) proto.Answer {
-		return answer(0, proto.GroupStory{Group: group, State: proto.StateAcknowledged})
+		return answer(0, proto.GroupTimeline{Group: group, State: proto.StateAcknowledged})
 	}
-	parked := answer(1, proto.GroupStory{Group: "g", State: proto.StateParked})
+	parked := answer(1, proto.GroupTimeline{Group: "g", State: proto.StateParked})
 	for name, c := range map[string]struct {
 		lease, timeline                    proto.Answer
 		routing, extended, stalled, closed bool
@@ -137,7 +137,7 @@ func TestLeaseHolder(t *testing.T) {
 		"not yet received by ID":     {lease: leased(1, 90), routing: true, want: heldByPush},
 		"received by ID":             {lease: leased(2, 60), routing: true, want: heldByHandler},
 		"released":                   {lease: leased(0, 90), want: holderUnknown},
-		"redelivered":                {lease: answer(2, proto.GroupStory{Count: 1}), want: holderUnknown},
+		"redelivered":                {lease: answer(2, proto.GroupTimeline{Count: 1}), want: holderUnknown},
 		"last lease has expired":     {lease: parked, want: holderUnknown},
 		"acknowledged":               {timeline: acked("g"), want: heldByHandler},
 		"acknowledged after a stall": {timeline: acked("g"), stalled: true, want: holderUnknown},

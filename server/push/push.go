@@ -122,7 +122,7 @@ const notReceived = "responded without receiving the message by ID"
 // releaseIfPostponed releases a message for the rest of its lease if the handler asked for a later delivery. The SDK asks by extending the lease, which
 // would occupy a concurrency slot while no handler is running. The release also records the handler's error.
 func (p *push) releaseIfPostponed(handlerError string) {
-	if a, err := p.peekLease(); err == nil && a.Story == nil {
+	if a, err := p.peekLease(); err == nil && a.Timeline == nil {
 		return // acknowledged, as usual
 	}
 	if e := p.worker.resolve(); e.MaxConcurrency == 0 && e.KeyConcurrency == 0 && handlerError == "" && !p.final {
@@ -140,11 +140,11 @@ func (p *push) releaseIfPostponed(handlerError string) {
 func (p *push) currentLease() (r proto.Receipt, left time.Duration, ok bool) {
 	r = p.delivery.Receipt
 	a, err := p.queryLease()
-	if err != nil || a.Next == 0 || a.Story.Groups[0].Count != p.delivery.Count {
+	if err != nil || a.Next == 0 || a.Timeline.Groups[0].Count != p.delivery.Count {
 		return r, 0, false
 	}
 	r.Epoch = a.Next
-	return r, time.Duration(a.Story.Groups[0].LeasedUntil-a.Story.VisibleAt) * time.Millisecond, true
+	return r, time.Duration(a.Timeline.Groups[0].LeasedUntil-a.Timeline.VisibleAt) * time.Millisecond, true
 }
 
 // extensionSlack is how far a lease's end may differ from the one that the push last set, before the difference is taken for an extension
@@ -169,12 +169,12 @@ func (p *push) leaseHolder() leaseHolder {
 	}
 	a, err := p.queryLease()
 	switch {
-	case err != nil, a.Story == nil && (p.ticket.hasStalled() || !p.acknowledged()):
+	case err != nil, a.Timeline == nil && (p.ticket.hasStalled() || !p.acknowledged()):
 		return holderUnknown
-	case a.Story == nil:
+	case a.Timeline == nil:
 		return heldByHandler
 	}
-	l := a.Story.Groups[0]
+	l := a.Timeline.Groups[0]
 	switch {
 	case a.Next == 0 || l.Count != p.delivery.Count:
 		return holderUnknown
@@ -196,8 +196,8 @@ func (p *push) leaseHolder() leaseHolder {
 func (p *push) acknowledged() bool {
 	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
-	a, err := p.d.backend.Query(ctx, proto.Query{Kind: proto.QueryStory, Topic: p.topic, ID: p.delivery.ID.Original(), Max: 1})
-	return err == nil && a.Story != nil && slices.ContainsFunc(a.Story.Groups, func(g proto.GroupStory) bool {
+	a, err := p.d.backend.Query(ctx, proto.Query{Kind: proto.QueryTimeline, Topic: p.topic, ID: p.delivery.ID.Original(), Max: 1})
+	return err == nil && a.Timeline != nil && slices.ContainsFunc(a.Timeline.Groups, func(g proto.GroupTimeline) bool {
 		return g.Group == p.runner.sub.Group && g.State == proto.StateAcknowledged
 	})
 }
@@ -212,7 +212,7 @@ func (p *push) leaseEnded() bool {
 		p.abandon()
 		return true
 	}
-	return missing(err) || err == nil && (a.Next != p.delivery.Receipt.Epoch || a.Story.Groups[0].State == proto.StateParked)
+	return missing(err) || err == nil && (a.Next != p.delivery.Receipt.Epoch || a.Timeline.Groups[0].State == proto.StateParked)
 }
 
 // queryLease queries the message's current lease.
@@ -386,7 +386,7 @@ func (p *push) watchForStall(ctx context.Context, routing bool) {
 		a, err := p.queryLease()
 		left := p.lease() / 3 // time until the next check, if the query fails
 		if err == nil {
-			if a.Story == nil {
+			if a.Timeline == nil {
 				if end := p.delivery.ExpiresAt; end > p.begun.UnixMilli() && end <= time.Now().UnixMilli() {
 					break // the message has expired
 				}
@@ -396,8 +396,8 @@ func (p *push) watchForStall(ctx context.Context, routing bool) {
 			if leaseCancelled(&a) {
 				return // closeIfCancelled ends the request
 			}
-			l := a.Story.Groups[0]
-			left = time.Duration(l.LeasedUntil-a.Story.VisibleAt)*time.Millisecond - stallCheckLead
+			l := a.Timeline.Groups[0]
+			left = time.Duration(l.LeasedUntil-a.Timeline.VisibleAt)*time.Millisecond - stallCheckLead
 			if left <= 0 || l.Count != p.delivery.Count || routing && a.Next == p.delivery.Receipt.Epoch {
 				break
 			}

@@ -461,11 +461,11 @@ func testPutOff(t *testing.T, inline int64) {
 	r.ack(p)
 	p.reply(200, "", `{"status":"success"}`)
 	r.settled()
-	a, err := r.node.Query(t.Context(), proto.Query{Kind: proto.QueryStory, Topic: "orders", ID: later, Max: 1})
+	a, err := r.node.Query(t.Context(), proto.Query{Kind: proto.QueryTimeline, Topic: "orders", ID: later, Max: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if g := a.Story.Groups[0]; g.State != proto.StateWaiting || g.NextAt-g.LeasedAt < time.Hour.Milliseconds() {
+	if g := a.Timeline.Groups[0]; g.State != proto.StateWaiting || g.NextAt-g.LeasedAt < time.Hour.Milliseconds() {
 		t.Errorf("put off by an hour, it is %v and comes after %d ms", g.State, g.NextAt-g.LeasedAt)
 	}
 	r.advance(time.Hour + 2*time.Second)

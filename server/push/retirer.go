@@ -73,7 +73,7 @@ func (r *retirer) pass(ctx context.Context) (next time.Duration, _ error) {
 		return 0, err
 	}
 	pruned := slices.DeleteFunc(c.members(), func(m member) bool { return m.state() == wire.DeploymentActive })
-	page, err := r.d.census(ctx, false, idsOf(pruned)...)
+	page, err := r.d.inventory(ctx, false, idsOf(pruned)...)
 	if err != nil {
 		return 0, err
 	}

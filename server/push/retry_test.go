@@ -11,10 +11,10 @@ import (
 )
 
 // waiting waits until a message awaits a retry after n deliveries.
-func (r *rig) waiting(topic, id string, n uint32) (g wire.GroupStory) {
+func (r *rig) waiting(topic, id string, n uint32) (g wire.GroupTimeline) {
 	r.t.Helper()
 	until(r.t, "the release", func() error {
-		s, err := r.Story(r.t.Context(), topic, id, false)
+		s, err := r.Timeline(r.t.Context(), topic, id, false)
 		if err != nil {
 			return err
 		}

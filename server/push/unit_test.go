@@ -441,7 +441,7 @@ func (g granted) Query(context.Context, proto.Query) (a proto.Answer, err error)
 		return a, errs.Of(errs.NoLeader)
 	}
 	if left != 0 {
-		a.Story = &proto.Story{Groups: []proto.GroupStory{{LeasedUntil: left.Milliseconds()}}}
+		a.Timeline = &proto.Timeline{Groups: []proto.GroupTimeline{{LeasedUntil: left.Milliseconds()}}}
 	}
 	if left > 0 {
 		a.Next = 1

@@ -8,20 +8,20 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/census"
+	"tercet.dev/tercet/engine/proto/inventory"
 	"tercet.dev/tercet/server/internal/application"
 )
 
 // unroutedPoll is well below the shortest retention.
 const unroutedPoll = 20 * time.Second
 
-// unrouted reports whether a census has found messages of a deployment that no group is owed. A route's
+// unrouted reports whether an inventory has found messages of a deployment that no group is owed. A route's
 // subscription creates its group, until the deployment has retired.
-func unrouted(d *application.Deployment, g census.Group) bool {
+func unrouted(d *application.Deployment, g inventory.Group) bool {
 	return g.Unrouted > 0 && (g.Name != "" || d.RetiredAt > 0 || !d.Takes(g.Topic, ""))
 }
 
-// An unroutedWatch gives census.UnroutedGroup to the topics that have an application's messages and no group,
+// An unroutedWatch gives inventory.UnroutedGroup to the topics that have an application's messages and no group,
 // because only a group counts losses. It runs on each cell's leader.
 type unroutedWatch struct {
 	d       *Dispatcher
@@ -50,7 +50,7 @@ func (w *unroutedWatch) pass(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
-	page, err := w.d.censusHere(ctx, census.Request{Deployments: idsOf(*members)})
+	page, err := w.d.inventoryHere(ctx, inventory.Request{Deployments: idsOf(*members)})
 	if err != nil {
 		return err
 	}
@@ -69,13 +69,13 @@ func (w *unroutedWatch) pass(ctx context.Context) error {
 }
 
 func (w *unroutedWatch) search(ctx context.Context, m member) error {
-	page, err := w.d.censusHere(ctx, census.Request{Deployments: []string{m.ID}, Search: true, Groupless: true})
+	page, err := w.d.inventoryHere(ctx, inventory.Request{Deployments: []string{m.ID}, Search: true, Groupless: true})
 	if err != nil {
 		return err
 	}
-	found := slices.DeleteFunc(page.Usages[0].Groups, func(g census.Group) bool { return !unrouted(m.Deployment, g) })
-	return concurrently(ctx, found, func(ctx context.Context, g census.Group) error {
-		if _, err := apply(ctx, w.d.backend, &proto.GroupSet{Topic: g.Topic, Group: census.UnroutedGroup, Create: true}); !missing(err) {
+	found := slices.DeleteFunc(page.Usages[0].Groups, func(g inventory.Group) bool { return !unrouted(m.Deployment, g) })
+	return concurrently(ctx, found, func(ctx context.Context, g inventory.Group) error {
+		if _, err := apply(ctx, w.d.backend, &proto.GroupSet{Topic: g.Topic, Group: inventory.UnroutedGroup, Create: true}); !missing(err) {
 			return err
 		}
 		return nil

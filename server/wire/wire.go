@@ -503,8 +503,8 @@ type Move struct {
 	DelaySeconds *int64 `json:"delaySeconds"`
 }
 
-// Story is the response to GET /v1/topics/{topic}/messages/{id}: the message's timeline.
-type Story struct {
+// Timeline is the response to GET /v1/topics/{topic}/messages/{id}: what has happened to the message.
+type Timeline struct {
 	MessageID string `json:"messageId"`
 	Topic     string `json:"topic"`
 	// State is "delayed", or "visible" once the message is in the log. It is "gone" for a duplicate whose original the topic no longer has.
@@ -523,8 +523,8 @@ type Story struct {
 	// Body is set only by GET /v1/messages/{id}, and not for a large message. It is base64 on the wire.
 	Body []byte `json:"body,omitempty"`
 	// CRC32C is the checksum of the body, 8 hexadecimal digits.
-	CRC32C string       `json:"crc32c"`
-	Groups []GroupStory `json:"groups"`
+	CRC32C string          `json:"crc32c"`
+	Groups []GroupTimeline `json:"groups"`
 	// Zones is set with ?verify=true, and has the size and checksum of the message as each node read it from its own disk.
 	Zones []ZoneCopy `json:"zones,omitempty"`
 	// Verified is present with ?verify=true, and is true if all nodes hold the same bytes.
@@ -534,8 +534,8 @@ type Story struct {
 	ReplacedAt string `json:"replacedAt,omitempty"`
 }
 
-// GroupStory is a message's state and delivery history in one group.
-type GroupStory struct {
+// GroupTimeline is a message's state and delivery history in one group.
+type GroupTimeline struct {
 	Group string `json:"group"`
 	// GroupPath is the percent-encoded name, if that is not UTF-8 and so does not survive in Group.
 	GroupPath string `json:"groupPath,omitempty"`

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/engine/proto/census"
+	"tercet.dev/tercet/engine/proto/inventory"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -73,12 +73,12 @@ func TestMovedTopicWithoutAGroupCountsLosses(t *testing.T) {
 	root.publish("t", "x", wire.HeaderDeployment, "dpl_1", "Vqs-Retention-Seconds", "600")
 	in.until("the group that counts", func() error {
 		other.advance(0)
-		return differs(strings.Contains(root.cli("", "group list t"), census.UnroutedGroup), true)
+		return differs(strings.Contains(root.cli("", "group list t"), inventory.UnroutedGroup), true)
 	})
 	other.advance(1)
-	equal(t, "lost", root.group("t", census.UnroutedGroup).Lost, 1)
+	equal(t, "lost", root.group("t", inventory.UnroutedGroup).Lost, 1)
 	root.cli("", "group create t g")
-	equal(t, "listed beside a real group", strings.Contains(root.cli("", "group list t"), census.UnroutedGroup), false)
+	equal(t, "listed beside a real group", strings.Contains(root.cli("", "group list t"), inventory.UnroutedGroup), false)
 }
 
 func TestPlanCountsInAnotherCellAndProceedsWithoutIt(t *testing.T) {

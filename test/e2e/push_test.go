@@ -396,18 +396,18 @@ func sendFrom(t *testing.T, app, topic, trace string) {
 	}
 }
 
-// groupStory is what the topic's only group did with a message.
-type groupStory struct {
+// groupTimeline is what the topic's only group did with a message.
+type groupTimeline struct {
 	State       string
 	LeasedUntil time.Time
 }
 
-func story(t *testing.T, c *harness.Client, topic, id string) groupStory {
+func timeline(t *testing.T, c *harness.Client, topic, id string) groupTimeline {
 	t.Helper()
-	var s struct{ Groups []groupStory }
+	var s struct{ Groups []groupTimeline }
 	a := c.Do(t.Context(), http.MethodGet, "/v1/topics/"+topic+"/messages/"+id, nil, nil)
 	if err := json.Unmarshal(a.Body, &s); err != nil || len(s.Groups) != 1 {
-		t.Fatalf("the story of %s: %v, %v", id, a, err)
+		t.Fatalf("the timeline of %s: %v, %v", id, a, err)
 	}
 	return s.Groups[0]
 }
@@ -431,7 +431,7 @@ func pushLong(t *testing.T, c *harness.Client, topic, url string, got <-chan rep
 	if r := nextReport(t, got); r.Metadata.MessageID != p.id {
 		t.Fatalf("%+v", r)
 	}
-	p.until = story(t, c, topic, p.id).LeasedUntil
+	p.until = timeline(t, c, topic, p.id).LeasedUntil
 	return p
 }
 
@@ -439,7 +439,7 @@ func pushLong(t *testing.T, c *harness.Client, topic, url string, got <-chan rep
 func endLong(t *testing.T, c *harness.Client, long []pushed, got <-chan report, proceed chan<- struct{}) {
 	for _, p := range long {
 		harness.Until(t, 60*time.Second, "a longer lease of "+p.topic, func() error {
-			if !story(t, c, p.topic, p.id).LeasedUntil.After(p.until.Add(30 * time.Second)) {
+			if !timeline(t, c, p.topic, p.id).LeasedUntil.After(p.until.Add(30 * time.Second)) {
 				return errNotYet
 			}
 			return nil
@@ -716,7 +716,7 @@ func pushThroughKill(t *testing.T, leader *harness.Node, via *harness.Client, ur
 			continue
 		}
 		harness.Until(t, 60*time.Second, "the acknowledgement of "+id, func() error {
-			if s := story(t, via, topics[id], id); s.State != "acknowledged" {
+			if s := timeline(t, via, topics[id], id); s.State != "acknowledged" {
 				return fmt.Errorf("%+v", s)
 			}
 			return nil
@@ -807,10 +807,10 @@ func pushRoute(t *testing.T, leader, other *harness.Node, topic, url string, got
 				}
 				return nil
 			})
-			story := lead.Do(t.Context(), http.MethodGet, "/v1/topics/"+topic+"/messages/"+id, nil, nil)
+			timeline := lead.Do(t.Context(), http.MethodGet, "/v1/topics/"+topic+"/messages/"+id, nil, nil)
 			// A handler that takes over a second reports its error itself, and so without the response's status.
-			if !regexp.MustCompile(`"(HTTP 500: )?Error: the order says so`).Match(story.Body) {
-				t.Errorf("the handler's error is not recorded: %s", story.Body)
+			if !regexp.MustCompile(`"(HTTP 500: )?Error: the order says so`).Match(timeline.Body) {
+				t.Errorf("the handler's error is not recorded: %s", timeline.Body)
 			}
 			advance(t, lead, 301*time.Second)
 		}
@@ -852,7 +852,7 @@ func pushRetry(t *testing.T, lead *harness.Client, topic, url string, o order, g
 	if strings.HasPrefix(topic, "nextjs") { // the helper reports the error, which is recorded by a release
 		state = "waiting"
 	}
-	if s := story(t, lead, topic, p.ID); s.State != state || len(got) > 0 {
+	if s := timeline(t, lead, topic, p.ID); s.State != state || len(got) > 0 {
 		t.Errorf("after 540 s: %+v, and %d more runs", s, len(got))
 	}
 	advance(t, lead, 61*time.Second)

@@ -14,8 +14,8 @@ func at(start, end int64) Interval {
 	return Interval{Moment(time.Duration(start) * time.Millisecond), Moment(time.Duration(end) * time.Millisecond)}
 }
 
-// story is a history in which group g got and acknowledged what was published, for the cases to spoil.
-func story() *History {
+// valid is a history in which group g got and acknowledged what was published, for the cases to spoil.
+func valid() *History {
 	return &History{
 		Groups: []string{"g", "h"},
 		Publishes: []Publish{
@@ -42,7 +42,7 @@ func story() *History {
 }
 
 func TestGoodHistory(t *testing.T) {
-	r := Check(story())
+	r := Check(valid())
 	if len(r.Violations) > 0 {
 		t.Errorf("violations in a history without any: %q", r.Violations)
 	}
@@ -50,12 +50,12 @@ func TestGoodHistory(t *testing.T) {
 		r.Redelivered != 1 || r.StaleRefused != 1 || r.AckOK != 1 || r.AckNo != 1 || r.AckUnknown != 1 {
 		t.Errorf("miscounted: %+v", r)
 	}
-	if checked, bad := Linearizable(story(), time.Minute); checked != 1 || len(bad) > 0 {
+	if checked, bad := Linearizable(valid(), time.Minute); checked != 1 || len(bad) > 0 {
 		t.Errorf("%d checked, want 1; %q", checked, bad)
 	}
 }
 
-// Each case spoils the story in one way; the checker must find it and name the rule. Porcupine must agree where the
+// Each case spoils the valid history in one way; the checker must find it and name the rule. Porcupine must agree where the
 // case is about the order of operations on one message.
 func TestBadHistories(t *testing.T) {
 	cases := []struct {
@@ -118,7 +118,7 @@ func TestBadHistories(t *testing.T) {
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			h := story()
+			h := valid()
 			c.spoil(h)
 			r := Check(h)
 			found := false
@@ -185,7 +185,7 @@ func TestTolerated(t *testing.T) {
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			h := story()
+			h := valid()
 			c.spoil(h)
 			if r := Check(h); len(r.Violations) > 0 {
 				t.Errorf("reported: %q", r.Violations)
@@ -214,7 +214,7 @@ func TestGap(t *testing.T) {
 // TestDisaster: what was agreed on before a disaster may be forgotten, and nothing else is excused by it.
 func TestDisaster(t *testing.T) {
 	forgetful := func() *History {
-		h := story()
+		h := valid()
 		// The acknowledgement by g at 2040 ms is forgotten, and so are both leases: the count begins anew.
 		h.Disaster = at(2060, 2060).Start
 		h.Receives = append(h.Receives, Receive{Interval: at(2070, 2080), Group: "g", Outcome: harness.OK})

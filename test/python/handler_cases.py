@@ -6,7 +6,7 @@ from tercet_queue import send
 class HandlerCases:
     """What a handler does in a worker and in a route alike."""
 
-    def story(self, topic, payload, text):
+    def timeline(self, topic, payload, text):
         return await_output(text, "message", "show", topic, send(topic, payload))
 
     def test_payloads(self):
@@ -16,22 +16,22 @@ class HandlerCases:
             ("binary", b"\xff" * 5_000_000, "5000000"),
             ("wrapped", "Łódź", "Łódź"),
         ]:
-            self.story(topic, payload, "acknowledged")
+            self.timeline(topic, payload, "acknowledged")
             self.assertEqual(receive(topic + "-out")[0]["body"], result)
 
     def test_invalid_payload(self):
-        self.story("typed", {"id": "x"}, "should be a valid integer")
+        self.timeline("typed", {"id": "x"}, "should be a valid integer")
 
     def test_failure_has_cause_and_frame(self):
         self.assertRegex(
-            self.story("failing", "chained", "LookupError: Łódź Łódź"),
+            self.timeline("failing", "chained", "LookupError: Łódź Łódź"),
             r"cause: json.decoder.JSONDecodeError.* \(at queue_handlers.py:\d+\)",
         )
 
     def test_time_limit(self):
-        self.story("hanging", 1, "TimeoutError: the handler exceeded its time limit")
+        self.timeline("hanging", 1, "TimeoutError: the handler exceeded its time limit")
         self.assertEqual(receive("hanging-out")[0]["body"], "cleaned up while leased")
 
     def test_retry_after(self):
-        self.assertIn("waiting", self.story("later", 600, "not yet"))
-        self.story("later", 30 * 86400, "waiting")  # beyond the retention
+        self.assertIn("waiting", self.timeline("later", 600, "not yet"))
+        self.timeline("later", 30 * 86400, "waiting")  # beyond the retention

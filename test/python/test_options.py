@@ -76,14 +76,14 @@ def stored(topic):
     for query in "", "?state=delayed":
         for message in http.get(f"{path}/messages{query}").json()["messages"]:
             if payload := json.loads(base64.b64decode(message["body"])):
-                story = http.get(f"{path}/messages/{message['messageId']}").json()
+                timeline = http.get(f"{path}/messages/{message['messageId']}").json()
                 began = message["timestamp"]
                 yield {
                     "payload": payload,
                     "contentType": message["contentType"],
                     "headers": message.get("headers", {}),
                     "deploymentId": message.get("deploymentId"),
-                    "delaySeconds": seconds(began, story.get("visibleAt", began)),
+                    "delaySeconds": seconds(began, timeline.get("visibleAt", began)),
                     "retentionSeconds": seconds(began, message["expiresAt"]),
                 }
 

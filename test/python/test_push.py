@@ -43,7 +43,7 @@ class Push(HandlerCases, unittest.TestCase):
         env = os.environ | {"APP_URL": self.url.removesuffix("/api/queues")}
         result = subprocess.run(command, env=env, capture_output=True, check=True)
         self.assertNotIn(b"WARNING", result.stdout + result.stderr)
-        self.story("orders", {}, "no handler for group process-order")
+        self.timeline("orders", {}, "no handler for group process-order")
 
     def test_signature(self):
         id, now = send("pinned", "signed"), int(time.time())
@@ -89,7 +89,7 @@ class Push(HandlerCases, unittest.TestCase):
         self.assertEqual(Topic("final", int).status(id, "a_group").deliveries, 1)
 
     def test_a_preview_reaches_no_handler_of_production(self):
-        self.story("preview__a__typed", {"id": 1}, "HTTP 421")
+        self.timeline("preview__a__typed", {"id": 1}, "HTTP 421")
 
     def test_a_long_job_behind_a_proxy_runs_once(self):
         url, pushes, gave_up = self.url, [], threading.Event()

@@ -11,8 +11,8 @@ def setUpModule():
 
 class Worker(HandlerCases, unittest.TestCase):
     def test_no_exception_ends_the_worker(self):
-        self.story("failing", "exit", "SystemExit: 3 (at queue_handlers.py")
-        self.story("failing", "next", "StopIteration (at queue_handlers.py")
+        self.timeline("failing", "exit", "SystemExit: 3 (at queue_handlers.py")
+        self.timeline("failing", "next", "StopIteration (at queue_handlers.py")
 
     def test_deployment(self):
         for deployment in None, "other", "mine":

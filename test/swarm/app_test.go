@@ -295,7 +295,7 @@ func (a *app) consume(x args) {
 		}
 	}
 	if g := a.group(x["group"]); g.exists && !a.w.isGateway() && !a.w.disturbed.Load() {
-		a.auditStory(g)
+		a.auditTimeline(g)
 	}
 }
 

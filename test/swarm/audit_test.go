@@ -189,7 +189,7 @@ func (a *app) balanceGroups() (rule string, err error) {
 			return rule, err
 		}
 		a.lossy = a.lossy || shown.Lost > 0
-		a.auditStory(g)
+		a.auditTimeline(g)
 	}
 	return "", nil
 }
@@ -214,12 +214,12 @@ func (a *app) spotCheck() {
 	a.spotChecked = len(a.messages)
 }
 
-// auditStory checks that an abandoned or lost message is not shown as acknowledged.
-func (a *app) auditStory(g *group) {
+// auditTimeline checks that an abandoned or lost message is not shown as acknowledged.
+func (a *app) auditTimeline(g *group) {
 	i := slices.IndexFunc(a.messages, func(m *message) bool { return m.stored() && m.removed == "" && a.owes(g, m) && !a.mayHaveExpired(m) })
 	if i >= 0 {
-		if shown, ok := a.shown(g, a.messages[i]); a.applies("story", ok) && shown.State == "acknowledged" && a.owes(g, a.messages[i]) {
-			a.violate("story", "group %s shows message %d as acknowledged, and no consumer did that", g.name, i)
+		if shown, ok := a.shown(g, a.messages[i]); a.applies("timeline", ok) && shown.State == "acknowledged" && a.owes(g, a.messages[i]) {
+			a.violate("timeline", "group %s shows message %d as acknowledged, and no consumer did that", g.name, i)
 		}
 	}
 }

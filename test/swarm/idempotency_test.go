@@ -61,9 +61,9 @@ func (a *app) republish() {
 
 // lookUpDuplicate checks a repeated publish at once, before a purge or expiry can hide a second copy.
 func (a *app) lookUpDuplicate(m *message) {
-	var story wire.Story
+	var timeline wire.Timeline
 	if m.removed == deduplication && m.id != m.original.id && !a.w.isGateway() && !a.resetting &&
-		a.applies("duplicate", decode(a.call("GET "+a.path()+"/messages/"+m.id, nil), &story)) && story.DuplicateOf == "" {
+		a.applies("duplicate", decode(a.call("GET "+a.path()+"/messages/"+m.id, nil), &timeline)) && timeline.DuplicateOf == "" {
 		a.violate("duplicate", "message %d is stored, although message %d has its idempotency key", m.number, m.original.number)
 	}
 }

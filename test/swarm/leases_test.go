@@ -16,15 +16,15 @@ func (a *app) leasePath(g *group, receipt string) string {
 }
 
 // shown returns a message's state in a group.
-func (a *app) shown(g *group, m *message) (wire.GroupStory, bool) {
-	var story wire.Story
-	decode(a.call("GET "+a.path()+"/messages/"+m.id, nil), &story)
-	for _, shown := range story.Groups {
+func (a *app) shown(g *group, m *message) (wire.GroupTimeline, bool) {
+	var timeline wire.Timeline
+	decode(a.call("GET "+a.path()+"/messages/"+m.id, nil), &timeline)
+	for _, shown := range timeline.Groups {
 		if shown.Group == g.name {
 			return shown, true
 		}
 	}
-	return wire.GroupStory{}, false
+	return wire.GroupTimeline{}, false
 }
 
 // settleLate is a consumer that has outlived its lease, and uses its receipt after the next delivery.

@@ -11,7 +11,7 @@ import (
 // rules lists the rules of test/DESIGN.md. "valkey" stands for each valkey-COMMAND.
 var rules = strings.Fields(`lost unreported overcounted acknowledged corrupt refused removed duplicate redelivered lease early
 	receipt retry last-delivery setting order concurrency rate push-rate paused retention deployment revoked jobs watch valkey tick date
-	stale expiry pipeline key unpushed story notice batch doctor isolation workers connector unhealed stuck nodes intact`)
+	stale expiry pipeline key unpushed timeline notice batch doctor isolation workers connector unhealed stuck nodes intact`)
 
 // A tally counts how often each rule had something to check.
 type tally struct {

@@ -100,9 +100,9 @@ func suspectYields(r *rig) {
 	suspect, parent := r.suspectBesideJob(settings{concurrency: 3, leaseSeconds: 3})
 	for n := range 2 {
 		harness.Until(r, patience, "the suspect's next delivery", func() error {
-			story, err := r.admin.Story(r.Context(), r.topic, suspect, false)
-			if err == nil && int(story.Groups[0].Deliveries) < 4+n {
-				err = fmt.Errorf("%+v", story.Groups[0])
+			timeline, err := r.admin.Timeline(r.Context(), r.topic, suspect, false)
+			if err == nil && int(timeline.Groups[0].Deliveries) < 4+n {
+				err = fmt.Errorf("%+v", timeline.Groups[0])
 			}
 			return err
 		})

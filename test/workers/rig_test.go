@@ -222,17 +222,17 @@ func (r *rig) setGroup(s api.Settings) {
 }
 
 // awaitState waits until a message has one of the states in the group, which must be the topic's only one.
-func (r *rig) awaitState(id string, states ...string) wire.GroupStory {
+func (r *rig) awaitState(id string, states ...string) wire.GroupTimeline {
 	r.Helper()
-	var story wire.Story
+	var timeline wire.Timeline
 	harness.Until(r, patience, "a message to be "+strings.Join(states, " or "), func() (err error) {
-		story, err = r.admin.Story(r.Context(), r.topic, id, false)
-		if g := story.Groups; err == nil && (len(g) != 1 || g[0].Group != group || !slices.Contains(states, g[0].State)) {
+		timeline, err = r.admin.Timeline(r.Context(), r.topic, id, false)
+		if g := timeline.Groups; err == nil && (len(g) != 1 || g[0].Group != group || !slices.Contains(states, g[0].State)) {
 			err = fmt.Errorf("%+v", g)
 		}
 		return err
 	})
-	return story.Groups[0]
+	return timeline.Groups[0]
 }
 
 // awaitEmpty waits until the group has no unacknowledged message.

@@ -203,11 +203,11 @@ func (b *Bridge) Close() {
 }
 
 // Position is the ID of the last entry copied.
-func (b *Bridge) Position() string { return b.Place }
+func (b *Bridge) Position() string { return b.LastID }
 
 // locate loads the checkpoint record from the destination and determines the position to resume from.
 func (b *Bridge) locate(ctx context.Context) error {
-	b.record = record{Source: b.o.Stream, Place: "0-0"}
+	b.record = record{Source: b.o.Stream, LastID: "0-0"}
 	text, err := optional(b.do(ctx, b.to, "GET", b.key))
 	if err != nil {
 		return fmt.Errorf("receiving side: %w", err)
@@ -236,10 +236,10 @@ func (b *Bridge) locate(ctx context.Context) error {
 			return nil
 		// The checkpoint record is ahead of the destination stream: the last XADD was rejected, and the bridge stopped before it could
 		// correct the record.
-		case less(had.newest, rec.Place):
-			rec.Place, rec.Copied, rec.Passed = had.newest, rec.Copied-1, max(rec.Passed-1, 0)
+		case less(had.newest, rec.LastID):
+			rec.LastID, rec.Copied, rec.Passed = had.newest, rec.Copied-1, max(rec.Passed-1, 0)
 		}
-		if len(mine) == 0 || !less(rec.Place, mine[0].id) {
+		if len(mine) == 0 || !less(rec.LastID, mine[0].id) {
 			b.record = rec
 			b.Delayed = false
 			return nil
@@ -272,7 +272,7 @@ func (b *Bridge) locateMissing(ctx context.Context, known record, newest string)
 	if err != nil {
 		return fmt.Errorf("source: %w", err)
 	}
-	if rec, err := parseRecord(text); err == nil && rec.Source == b.o.Copy && !less(rec.Place, newest) {
+	if rec, err := parseRecord(text); err == nil && rec.Source == b.o.Copy && !less(rec.LastID, newest) {
 		return b.resumeAfter(ctx, known.stored, newest)
 	}
 	if !known.Delayed {
@@ -284,7 +284,7 @@ func (b *Bridge) locateMissing(ctx context.Context, known record, newest string)
 	if err != nil {
 		return fmt.Errorf("source: %w", err)
 	}
-	if len(theirs) > 0 && less(known.Place, theirs[0].id) {
+	if len(theirs) > 0 && less(known.LastID, theirs[0].id) {
 		return b.foreign(newest)
 	}
 	b.record = known
@@ -298,7 +298,7 @@ func (b *Bridge) foreign(newest string) error {
 
 // resumeAfter resumes after the entry newest, which no bridge in this direction wrote. text is the stored checkpoint.
 func (b *Bridge) resumeAfter(ctx context.Context, text, newest string) (err error) {
-	b.Place, b.stored = newest, text
+	b.LastID, b.stored = newest, text
 	b.Copied, err = b.do(ctx, b.to, "XLEN", b.o.Copy).AsInt64()
 	return err
 }
@@ -399,7 +399,7 @@ func (b *Bridge) Run(ctx context.Context, follow bool) error {
 			b.log.Info("another bridge changed the copy after this one started: resuming once from its position")
 		case errors.Is(err, errRolledBack):
 			// A failover at the destination rolled back the last transactions, both checkpoint and entries.
-			b.log.Warn("the destination lost the end of the copy: resuming from its last entry", "position", b.Place)
+			b.log.Warn("the destination lost the end of the copy: resuming from its last entry", "position", b.LastID)
 		default:
 			return err
 		}
@@ -422,7 +422,7 @@ func (b *Bridge) run(ctx context.Context, follow bool) error {
 			return err
 		}
 		if len(batch) > 0 {
-			if b.Place == "0-0" {
+			if b.LastID == "0-0" {
 				b.begin(ctx, batch)
 			}
 			if err := b.store(ctx, batch); err != nil {
@@ -432,7 +432,7 @@ func (b *Bridge) run(ctx context.Context, follow bool) error {
 		// The copy may never catch up with a busy stream, so it is also complete once it reaches the source's last entry at the start of
 		// this run.
 		caught := read.caughtUp()
-		reached := caught || !less(b.Place, b.head)
+		reached := caught || !less(b.LastID, b.head)
 		b.pastHead = b.pastHead || reached
 		last := reached && !follow
 		if last || reached && time.Since(checked) >= groupsEvery {
@@ -462,19 +462,19 @@ func (b *Bridge) checkSource(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	shorter := len(newest) == 0 || less(newest[0].id, b.Place)
+	shorter := len(newest) == 0 || less(newest[0].id, b.LastID)
 	switch {
 	case !shorter || b.shorter:
-	case b.Place == "0-0":
+	case b.LastID == "0-0":
 		b.log.Warn("the source has no entries under this name", "stream", b.o.Stream)
 	default:
-		b.log.Warn("the source ends before the copy does; what it lost or deleted stays in the copy", "copy", b.Place)
+		b.log.Warn("the source ends before the copy does; what it lost or deleted stays in the copy", "copy", b.LastID)
 	}
 	b.shorter = shorter
 	if len(newest) == 0 {
 		return nil
 	}
-	theirs, err := entriesOf(b.do(ctx, b.from, "XREVRANGE", b.o.Stream, b.Place, "-", "COUNT", "1").ToArray())
+	theirs, err := entriesOf(b.do(ctx, b.from, "XREVRANGE", b.o.Stream, b.LastID, "-", "COUNT", "1").ToArray())
 	if err != nil || len(theirs) == 0 || theirs[0].expired() {
 		return err
 	}
@@ -487,7 +487,7 @@ func (b *Bridge) checkSource(ctx context.Context) error {
 		return err // a failed read, or the copy was trimmed past that entry and cannot be compared
 	}
 	return fatal{fmt.Errorf("the source lost entries and reused lower IDs: entry %s cannot follow %s in the copy; copy into another "+
-		"stream (--copy NAME)", theirs[0].id, b.Place)}
+		"stream (--copy NAME)", theirs[0].id, b.LastID)}
 }
 
 // report calls Options.Progress, at most every 100 ms unless the copy has just caught up (caught).
@@ -496,7 +496,7 @@ func (b *Bridge) report(ctx context.Context, caught bool) {
 		return
 	}
 	b.reportedAt = time.Now()
-	p := Progress{Copied: b.Copied, Position: b.Place, Following: b.pastHead}
+	p := Progress{Copied: b.Copied, Position: b.LastID, Following: b.pastHead}
 	p.Lag, p.Behind = b.measure(ctx, caught)
 	p.Trimmed = b.Trimmed
 	p.Total = max(b.Copied, b.source.length)
@@ -515,18 +515,18 @@ const refreshEvery = time.Second
 // measure returns how far the copy is behind the source, in entries (-1 if unknown) and in time. The source's length is no guide once it is
 // trimmed, so the entry count is XINFO's entries-added minus the number of entries added up to the last one copied.
 func (b *Bridge) measure(ctx context.Context, refresh bool) (lag int64, behind time.Duration) {
-	if refresh || time.Since(b.refreshedAt) >= refreshEvery || !less(b.Place, b.source.last) {
+	if refresh || time.Since(b.refreshedAt) >= refreshEvery || !less(b.LastID, b.source.last) {
 		if b.refreshSource(ctx, false) != nil {
 			return -1, 0
 		}
 	}
 	s := &b.source
-	if s.last == "" || !less(b.Place, s.last) {
+	if s.last == "" || !less(b.LastID, s.last) {
 		return 0, 0
 	}
-	from := b.Place
+	from := b.LastID
 	switch {
-	case less(b.Place, s.first):
+	case less(b.LastID, s.first):
 		from, lag = s.first, s.length
 	case s.added >= 0 && b.Passed > 0:
 		lag = min(max(s.added-b.Passed, 1), s.length)
@@ -550,9 +550,9 @@ func (b *Bridge) refreshSource(ctx context.Context, drained bool) error {
 	switch {
 	case s.added < 0:
 		return nil
-	case drained && less(b.Place, s.first):
+	case drained && less(b.LastID, s.first):
 		passed -= s.length
-	case s.last != b.Place:
+	case s.last != b.LastID:
 		return nil
 	}
 	// Entries that were added to the source but never copied count as trimmed, unless a changed max-deleted-entry-id shows an XDEL. Skip
@@ -562,7 +562,7 @@ func (b *Bridge) refreshSource(ctx context.Context, drained bool) error {
 		b.log.Warn("the source trimmed entries before they were copied: the copy lacks them", "entries", trimmed, "up to", s.first)
 	}
 	b.Passed = passed
-	if b.Place != "0-0" {
+	if b.LastID != "0-0" {
 		b.Deleted = s.deleted
 	}
 	return nil
@@ -642,7 +642,7 @@ func (b *Bridge) reader(ctx context.Context) *reader {
 	// Drop the deadline: with one, the client would not interrupt a blocking read, and stop would hang.
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	r := &reader{b: b, got: make(chan batch, 2), cancel: cancel, behind: true}
-	go r.run(ctx, b.Place)
+	go r.run(ctx, b.LastID)
 	return r
 }
 

@@ -778,7 +778,7 @@ func TestRefusedInTheMiddle(t *testing.T) {
 
 func refuseInTheMiddle(t *testing.T, to *redistest.Server) {
 	b := copyOrders(t, redistest.Start(t), to, 100)
-	at := b.Place
+	at := b.LastID
 	es := []entry{{"99999999999999-1", []string{"a", "1"}}, {"99999999999998-1", []string{"refused", "2"}}, {"99999999999999-2", []string{"b", "3"}}}
 	if err := b.store(t.Context(), es); err == nil || !strings.Contains(err.Error(), "the copy ends before it") {
 		t.Fatalf("stored: %v", err)
@@ -787,10 +787,10 @@ func refuseInTheMiddle(t *testing.T, to *redistest.Server) {
 		t.Errorf("the newest entry is %s", got)
 	}
 	rec, err := parseRecord(to.Do("GET", b.key))
-	if err != nil || rec.Place != "99999999999999-1" || rec.Copied != 101 {
+	if err != nil || rec.LastID != "99999999999999-1" || rec.Copied != 101 {
 		t.Errorf("the record says %+v %v", rec, err)
 	}
-	if got := strings.Count(to.Do("XRANGE", "orders", rec.Place, "+"), "99999999999999-"); got != 1 {
+	if got := strings.Count(to.Do("XRANGE", "orders", rec.LastID, "+"), "99999999999999-"); got != 1 {
 		t.Errorf("%d entries are left of the transaction, want the one before the refused", got)
 	}
 }

@@ -53,7 +53,7 @@ func (b *Bridge) Left(ctx context.Context) (left []string, err error) {
 // writes to the source.
 func (b *Bridge) Newer(ctx context.Context) (id string, err error) {
 	s, err := retryValue(ctx, b, "source", func() (streamInfo, error) { return b.info(ctx, b.from, b.o.Stream) })
-	if err != nil || !less(b.Place, s.last) {
+	if err != nil || !less(b.LastID, s.last) {
 		return "", err
 	}
 	return s.last, nil

@@ -155,8 +155,8 @@ func (b *Bridge) copyGroup(ctx context.Context, g groupInfo, theirs map[string]g
 		return b.saveRecord(ctx, next)
 	}
 	position, read := g.position, g.read
-	if less(b.Place, position) {
-		position, read = b.Place, "" // the group's position at the destination must not be ahead of the last entry copied
+	if less(b.LastID, position) {
+		position, read = b.LastID, "" // the group's position at the destination must not be ahead of the last entry copied
 	}
 	todo := changes{b: b, group: g.name}
 	if !exists || old.position != position || read != "" && old.read != read {
@@ -207,7 +207,7 @@ func (b *Bridge) copyGroup(ctx context.Context, g groupInfo, theirs map[string]g
 			err = there.advance(ctx)
 		default:
 			same := there.ok && there.at.id == here.at.id
-			if !less(b.Place, here.at.id) && (!same || there.at.consumer != here.at.consumer || there.at.count != here.at.count) {
+			if !less(b.LastID, here.at.id) && (!same || there.at.consumer != here.at.consumer || there.at.count != here.at.count) {
 				if same && there.at.consumer == "" && here.at.consumer != "" {
 					todo.ack(there.at)
 				}

@@ -20,8 +20,8 @@ import (
 type record struct {
 	// Source is the name of the source stream. Its address is not stored, because a failover changes it.
 	Source string `json:"source"`
-	// Place is the ID of the last entry copied.
-	Place string `json:"position"`
+	// LastID is the ID of the last entry copied.
+	LastID string `json:"position"`
 	// Copied counts the entries copied so far, and Sum is a running checksum over them.
 	Copied int64  `json:"copied"`
 	Sum    uint64 `json:"sum,string"`
@@ -51,8 +51,8 @@ func parseRecord(text string) (record, error) {
 	if err := json.Unmarshal([]byte(text), &r); err != nil {
 		return r, err
 	}
-	if ms, _, ok := strings.Cut(r.Place, "-"); !ok || ms == "" {
-		return r, fmt.Errorf("position %q", r.Place)
+	if ms, _, ok := strings.Cut(r.LastID, "-"); !ok || ms == "" {
+		return r, fmt.Errorf("position %q", r.LastID)
 	}
 	return r, nil
 }
@@ -62,10 +62,10 @@ func (r record) after(es []entry) record {
 	if len(es) == 0 {
 		return r
 	}
-	if r.Passed > 0 || r.Place == "0-0" {
+	if r.Passed > 0 || r.LastID == "0-0" {
 		r.Passed += int64(len(es))
 	}
-	r.Place, r.Copied, r.Sum = es[len(es)-1].id, r.Copied+int64(len(es)), chain(r.Sum, es)
+	r.LastID, r.Copied, r.Sum = es[len(es)-1].id, r.Copied+int64(len(es)), chain(r.Sum, es)
 	return r
 }
 
@@ -232,10 +232,10 @@ func (b *Bridge) conflictError(at string) error {
 	switch {
 	case err != nil:
 		return fatal{fmt.Errorf("the record %s on the receiving side cannot be read: %w", b.key, err)}
-	case rec.Source == b.Source && (less(rec.Place, b.Place) || rec.Place == b.Place && rec.Turn < b.Turn):
+	case rec.Source == b.Source && (less(rec.LastID, b.LastID) || rec.LastID == b.LastID && rec.Turn < b.Turn):
 		return fatal{errRolledBack}
 	}
-	return fatal{fmt.Errorf("%w (the record says %s, this one is at %s)", errOtherBridge, rec.Place, b.Place)}
+	return fatal{fmt.Errorf("%w (the record says %s, this one is at %s)", errOtherBridge, rec.LastID, b.LastID)}
 }
 
 // store appends entries to the copy.
@@ -260,7 +260,7 @@ func (b *Bridge) store(ctx context.Context, es []entry) error {
 		if err != nil {
 			return err
 		}
-		if less(had.newest, b.Place) {
+		if less(had.newest, b.LastID) {
 			return errRolledBack
 		}
 	}
@@ -327,7 +327,7 @@ func (b *Bridge) rollBack(ctx context.Context, before record, es []entry, refuse
 		}
 		return []valkey.Completed{
 			c.B().Xdel().Key(b.o.Copy).Id(ids...).Build(),
-			c.B().Arbitrary("XSETID").Keys(b.o.Copy).Args(next.Place).Build(),
+			c.B().Arbitrary("XSETID").Keys(b.o.Copy).Args(next.LastID).Build(),
 		}
 	}
 	_, err := b.transact(ctx, next, undo)

@@ -47,7 +47,7 @@ func (b *Bridge) Verify(ctx context.Context, since Comparison, progress func(int
 	c.Trimmed = b.Trimmed
 	source := &ranges{b: b, side: b.from, key: b.o.Stream, last: c.Position}
 	copied := &ranges{b: b, side: b.to, key: b.o.Copy, last: c.Position}
-	c.Position = b.Place
+	c.Position = b.LastID
 	var gone streamInfo
 	for {
 		s, okS, err := source.next(ctx)
@@ -141,7 +141,7 @@ func (r *ranges) next(ctx context.Context) (entry, bool, error) {
 			from = "(" + r.last
 		}
 		list, err := retryValue(ctx, r.b, "verify", func() ([]entry, error) {
-			return entriesOf(r.b.do(ctx, r.side, "XRANGE", r.key, from, r.b.Place, "COUNT", strconv.Itoa(max(1, r.count))).ToArray())
+			return entriesOf(r.b.do(ctx, r.side, "XRANGE", r.key, from, r.b.LastID, "COUNT", strconv.Itoa(max(1, r.count))).ToArray())
 		})
 		if err != nil {
 			return entry{}, false, err

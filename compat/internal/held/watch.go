@@ -20,7 +20,7 @@ const (
 	// heartbeats is how many an idle holder with holds sends within SilenceMax.
 	heartbeats = 5
 	// forgetAfter is when an idle holder's rows are deleted. They refuse late pops, and none is that late.
-	forgetAfter = 2 * limits.IntakeSilenceMax
+	forgetAfter = 2 * limits.SessionSilenceMax
 )
 
 // sighting is a holder's beat, and when this node first saw it.

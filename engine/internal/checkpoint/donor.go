@@ -87,7 +87,7 @@ func (d *donor) close() {
 
 // find returns the donor's location of a payload, whose length is 0 if it has none. The donor's row
 // must equal the snapshot's in everything but the location.
-func (d *donor) find(it *item) (at pack.Place, err error) {
+func (d *donor) find(it *item) (at pack.Location, err error) {
 	switch {
 	case it.id.Index > d.through:
 		return at, nil
@@ -98,20 +98,20 @@ func (d *donor) find(it *item) (at pack.Place, err error) {
 	}
 	defer d.st.RecoverCorruption(&err)
 	_, err = d.st.Get(it.key, func(row []byte) error {
-		at = placeAfter(it.header, row)
+		at = locationAfter(it.header, row)
 		return nil
 	})
 	return at, err
 }
 
-// placeAfter returns the location at the end of a row, if the row has that header and a payload.
-func placeAfter(header, row []byte) pack.Place {
+// locationAfter returns the location at the end of a row, if the row has that header and a payload.
+func locationAfter(header, row []byte) pack.Location {
 	rest, ok := bytes.CutPrefix(row, header)
 	r := codec.Reader{Rest: rest}
-	if at := pack.ReadPlace(&r); ok && r.Done() && !at.IsPlaceholder() {
+	if at := pack.ReadLocation(&r); ok && r.Done() && !at.IsPlaceholder() {
 		return at
 	}
-	return pack.Place{}
+	return pack.Location{}
 }
 
 // loadDeadLetter fills a dead letter from the donor's copy, if it has one.

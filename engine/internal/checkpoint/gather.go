@@ -46,7 +46,7 @@ type item struct {
 	// liveBytes estimates the space that the payload needs. It is 0 if no message in it is live.
 	liveBytes int64
 	// local is the location of this node's copy, in the pack link, which is nil if there is none.
-	local pack.Place
+	local pack.Location
 	link  *link
 	// sum is the checksum of that copy's live records, once it has been read.
 	sum uint64
@@ -223,12 +223,12 @@ func (g *gathering) eachBatch(visit func([]*item) error) error {
 		live, dead := liveRecords(v.Topics, b, v.Store.Stamp.Cluster)
 		it.wanted = wanted{integrity.PayloadID{Topic: b.Topic, Base: b.Base, Index: b.Index}, b.At, dead}
 		if live > 0 {
-			it.liveBytes = int64(pack.Place{}.Overhead() + min(uint64(b.At.Length), b.Bytes*uint64(live)/uint64(b.Count)))
+			it.liveBytes = int64(pack.Location{}.Overhead() + min(uint64(b.At.Length), b.Bytes*uint64(live)/uint64(b.Count)))
 		}
 		return add(it)
 	})
 	if err == nil {
-		err = v.Uploads.EachPart(func(key []byte, index uint64, at pack.Place) error {
+		err = v.Uploads.EachPart(func(key []byte, index uint64, at pack.Location) error {
 			it := &item{key: bytes.Clone(key), expiry: order.Never, liveBytes: int64(at.Length),
 				header: bytes.TrimSuffix(upload.AppendPart(nil, index, at), at.Append(nil))}
 			topic, _ := store.KeyPart(key, 0)
@@ -292,7 +292,7 @@ func (g *gathering) resolve(items []*item) error {
 	for _, it := range items {
 		switch g.need -= it.need(); {
 		case it.liveBytes == 0:
-			g.place(it, pack.Place{})
+			g.setLocation(it, pack.Location{})
 		case it.present() && it.link.trusted:
 			g.reuse(it)
 		case it.present():
@@ -417,12 +417,12 @@ func (g *gathering) settleUnreadable() error {
 			if err != nil {
 				return err
 			}
-			g.place(it, at)
+			g.setLocation(it, at)
 		case it.link.err != nil:
 			return fmt.Errorf("keeping what may be the last copy of a payload: %w", it.link.err)
 		default:
 			g.v.Store.Packs.Adopt(it.link.File, it.local, it.expiry)
-			g.place(it, it.local)
+			g.setLocation(it, it.local)
 		}
 		g.Unreadable++
 	}
@@ -444,7 +444,7 @@ func (g *gathering) salvage(d *donor, left map[[2]uint64][]*item) error {
 		if _, err := g.sender.ask(nil, 0, 0); err != nil {
 			return err
 		}
-		err := packs.Walk(number, func(topic, base uint64, at pack.Place) error {
+		err := packs.Walk(number, func(topic, base uint64, at pack.Location) error {
 			name := [2]uint64{topic, base}
 			if left[name] == nil {
 				return nil
@@ -472,7 +472,7 @@ func (g *gathering) salvage(d *donor, left map[[2]uint64][]*item) error {
 func (g *gathering) reuse(it *item) {
 	g.ReusedBytes += int64(it.local.Length)
 	g.v.Store.Packs.Adopt(it.link.File, it.local, it.expiry)
-	g.place(it, it.local)
+	g.setLocation(it, it.local)
 }
 
 // write appends a payload to a new pack.
@@ -484,11 +484,11 @@ func (g *gathering) write(it *item, payload []byte) error {
 	at, err := to.Append(it.id.Topic, it.id.Base, len(payload), it.expiry, func(dst []byte) []byte {
 		return append(dst, payload...)
 	})
-	g.place(it, at)
+	g.setLocation(it, at)
 	return err
 }
 
-func (g *gathering) place(it *item, at pack.Place) {
+func (g *gathering) setLocation(it *item, at pack.Location) {
 	_ = g.batch.Set(it.key, at.Append(it.header), nil) // a write to an in-memory batch cannot fail
 }
 

@@ -100,7 +100,7 @@ func blockRows(st *store.Store, t *topic.Topic, b *block.Block, visit func(key, 
 	}
 	for _, r := range b.Refs {
 		if r.Expiry() > now {
-			keys = append(keys, st.Key(store.RowStaged, t.Inc, r.Index), st.Key(store.RowPlace, t.Inc, r.Index, uint64(r.Pos)))
+			keys = append(keys, st.Key(store.RowStaged, t.Inc, r.Index), st.Key(store.RowDelayedOffsets, t.Inc, r.Index, uint64(r.Pos)))
 		}
 	}
 	for i := 0; i < len(keys) && err == nil; i++ {

@@ -111,12 +111,12 @@ func CommitRows(in *Install, m proto.Meta, sources integrity.Sources) (integrity
 	}
 	stopKeepAlive() // the verification needs nothing from the sender
 	g.RowBytes = rowBytes
-	gathered := func(at pack.Place) bool { return g.linked[at.Pack] || at.IsPlaceholder() }
+	gathered := func(at pack.Location) bool { return g.linked[at.Pack] || at.IsPlaceholder() }
 	return g.Transfer, in.commit(m, gathered, func(read int64) { sources.Report(progress.Verify, read, g.FetchedBytes) })
 }
 
 // commit verifies and activates the new generation. The caller holds CheckpointMu.
-func (in *Install) commit(m proto.Meta, gathered func(pack.Place) bool, report func(read int64)) error {
+func (in *Install) commit(m proto.Meta, gathered func(pack.Location) bool, report func(read int64)) error {
 	sh := in.sh
 	s, err := verify(sh.Store.Config, in.dir, in.gen, m, gathered, report)
 	if err != nil {
@@ -158,7 +158,7 @@ func loadReceived(v *shard.Shard, m proto.Meta) (windows []store.Window, err err
 // verify opens the checkpoint in dir read-only and reads every row and payload. gathered, if not
 // nil, selects the locations that gather has reused or knows to be unreadable. report gets the bytes of the
 // payloads read so far.
-func verify(config store.Config, dir string, gen uint64, m proto.Meta, gathered func(pack.Place) bool,
+func verify(config store.Config, dir string, gen uint64, m proto.Meta, gathered func(pack.Location) bool,
 	report func(read int64)) (*store.State, error) {
 	v := shard.On(sideStore(config))
 	if gathered != nil {
@@ -187,7 +187,7 @@ func verify(config store.Config, dir string, gen uint64, m proto.Meta, gathered 
 		}
 		ahead := v.Store.Packs.NewReadAhead()
 		var bytes int64
-		read := func(topic, base uint64, at pack.Place) error {
+		read := func(topic, base uint64, at pack.Location) error {
 			if gathered != nil && gathered(at) {
 				return nil
 			}
@@ -203,7 +203,7 @@ func verify(config store.Config, dir string, gen uint64, m proto.Meta, gathered 
 			return read(b.Topic, b.Base, b.At)
 		})
 		if err == nil {
-			err = v.Uploads.EachPart(func(key []byte, index uint64, at pack.Place) error {
+			err = v.Uploads.EachPart(func(key []byte, index uint64, at pack.Location) error {
 				if index > s.Index {
 					return nil // this row was written after the checkpoint; log replay rewrites it
 				}

@@ -37,7 +37,7 @@ func (g *gathering) reindex(d *donor, dir string) (err error) {
 	names, _ := fs.List(d.dir) // a directory that cannot be listed has nothing to offer
 	for _, name := range names {
 		if number, ok := pack.Number(name); ok {
-			_ = packs.Walk(number, func(topic, base uint64, at pack.Place) error { // it fails only if this does
+			_ = packs.Walk(number, func(topic, base uint64, at pack.Location) error { // it fails only if this does
 				add(d.st.Key(store.RowBlock, topic, base), fromPack, at.Append(nil))
 				return nil
 			})
@@ -95,7 +95,7 @@ func (d *donor) readTable(name string, visit func(key []byte, sequence uint64, r
 }
 
 // findInIndex is donor.find for a donor with an index.
-func (d *donor) findInIndex(it *item) (at pack.Place, err error) {
+func (d *donor) findInIndex(it *item) (at pack.Location, err error) {
 	end := binary.BigEndian.AppendUint64(bytes.Clone(it.key), math.MaxUint64)
 	c := d.index.Cursor(it.key, end)
 	defer c.Close(&err)
@@ -103,7 +103,7 @@ func (d *donor) findInIndex(it *item) (at pack.Place, err error) {
 	case !c.SeekLT(end):
 		return at, nil
 	case binary.BigEndian.Uint64(c.Key()[len(it.key):]) == fromPack:
-		return placeAfter(nil, c.Value()), nil
+		return locationAfter(nil, c.Value()), nil
 	}
-	return placeAfter(it.header, c.Value()), nil
+	return locationAfter(it.header, c.Value()), nil
 }

@@ -52,7 +52,7 @@ func rewritePacks(us *upload.Set, batch lsm.Batch, h *Horizon) (rewritten map[ui
 	// patched handles an error from reading a payload. If the payload is damaged, it returns the intact copy fetched from another node.
 	// Without such a copy it returns nil and adds the payload file to kept, so that the file is not deleted.
 	var kept []uint64
-	patched := func(at pack.Place, err error, complete func([]byte) bool) ([]byte, error) {
+	patched := func(at pack.Location, err error, complete func([]byte) bool) ([]byte, error) {
 		detail := store.PackDamage(err)
 		if detail == "" || us.Store.Config.Peers == nil {
 			return nil, err
@@ -72,7 +72,7 @@ func rewritePacks(us *upload.Set, batch lsm.Batch, h *Horizon) (rewritten map[ui
 		n, dead := liveRecords(us.Topics, b, now)
 		if n == 0 {
 			// All the block's messages are gone, but the header stays until the last one would have expired. Clear its payload location.
-			b.At = pack.Place{}
+			b.At = pack.Location{}
 			_ = batch.Set(us.Store.Key(store.RowBlock, b.Topic, b.Base), b.AppendRow(nil), nil) // writing to an unindexed batch cannot fail
 			return nil
 		}
@@ -92,7 +92,7 @@ func rewritePacks(us *upload.Set, batch lsm.Batch, h *Horizon) (rewritten map[ui
 		return nil
 	})
 	if err == nil {
-		err = us.EachPart(func(key []byte, index uint64, at pack.Place) error {
+		err = us.EachPart(func(key []byte, index uint64, at pack.Location) error {
 			if !victims[at.Pack] || index > applied {
 				return nil
 			}
@@ -136,7 +136,7 @@ func PacksToRewrite(us *upload.Set, scan *pack.Scan, now int64, applied uint64) 
 		return nil
 	})
 	if err == nil {
-		err = us.EachPart(func(_ []byte, index uint64, at pack.Place) error {
+		err = us.EachPart(func(_ []byte, index uint64, at pack.Location) error {
 			if index <= applied {
 				upload.AddPart(scan.Lifetimes(at), at)
 			}

@@ -37,7 +37,7 @@ const (
 type wanted struct {
 	id integrity.PayloadID
 	// at is its location on the sender.
-	at pack.Place
+	at pack.Location
 	// dead marks a block's records that are dead as of the snapshot. It is nil if there are none.
 	dead []bool
 }
@@ -77,7 +77,7 @@ func SupplyPayloads(sh *shard.Shard, request []byte, live func(integrity.Payload
 	from, limit := r.Uvarint(), r.UpTo(supplyBytes)
 	var response []byte
 	for len(r.Rest) > 0 {
-		w := wanted{id: integrity.ReadID(&r), at: pack.ReadPlace(&r)}
+		w := wanted{id: integrity.ReadID(&r), at: pack.ReadLocation(&r)}
 		for range r.Count(1) {
 			w.dead = append(w.dead, r.Bool())
 		}

@@ -13,28 +13,28 @@ import (
 type Halt struct {
 	// term and Index identify the last log entry in which a client session's command did not fit in the work budget.
 	term, Index uint64
-	intakes     []proto.IntakeID
+	sessions    []proto.SessionID
 }
 
 // Covers reports whether a client session's commands are returned unapplied in that Raft term.
-func (h *Halt) Covers(term uint64, id proto.IntakeID) bool {
-	return h.term == term && slices.Contains(h.intakes, id)
+func (h *Halt) Covers(term uint64, id proto.SessionID) bool {
+	return h.term == term && slices.Contains(h.sessions, id)
 }
 
 // Add halts a client session, so that its commands are returned unapplied from the log entry at index on. The sessions halted in an earlier
 // term are forgotten.
-func (h *Halt) Add(term, index uint64, id proto.IntakeID) {
+func (h *Halt) Add(term, index uint64, id proto.SessionID) {
 	if h.term != term {
 		*h = Halt{term: term}
 	}
-	h.Index, h.intakes = index, append(h.intakes, id)
+	h.Index, h.sessions = index, append(h.sessions, id)
 }
 
 func (h *Halt) append(b []byte) []byte {
-	for _, n := range [...]uint64{h.term, h.Index, uint64(len(h.intakes))} {
+	for _, n := range [...]uint64{h.term, h.Index, uint64(len(h.sessions))} {
 		b = binary.AppendUvarint(b, n)
 	}
-	for _, id := range h.intakes {
+	for _, id := range h.sessions {
 		b = binary.AppendUvarint(b, uint64(id))
 	}
 	return b
@@ -43,7 +43,7 @@ func (h *Halt) append(b []byte) []byte {
 func parseHalt(r *proto.Reader) Halt {
 	h := Halt{term: r.Uvarint(), Index: r.Uvarint()}
 	for range r.Count(1) {
-		h.intakes = append(h.intakes, proto.IntakeID(r.Uvarint()))
+		h.sessions = append(h.sessions, proto.SessionID(r.Uvarint()))
 	}
 	return h
 }

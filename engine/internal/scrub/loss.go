@@ -38,7 +38,7 @@ func (s *Store) Examine(ids []integrity.PayloadID, keep bool) (conditions []inte
 }
 
 // examine reads a payload from the disk, and returns its condition and location.
-func (s *Store) examine(id integrity.PayloadID) (integrity.Condition, pack.Place, error) {
+func (s *Store) examine(id integrity.PayloadID) (integrity.Condition, pack.Location, error) {
 	at, err := s.locate(id)
 	if _, fetched := s.Shard.Store.Packs.Damage.Patch(at); fetched || err != nil {
 		return integrity.Intact, at, err

@@ -23,7 +23,7 @@ const (
 // payload is a stored block or part, with its location on this node.
 type payload struct {
 	id integrity.PayloadID
-	at pack.Place
+	at pack.Location
 }
 
 // parseRow decodes a block's or part's row.
@@ -55,7 +55,7 @@ func (s *Store) get(key []byte, use func(row []byte) error) error {
 }
 
 // locate returns a payload's current location, whose length is 0 if this node does not store it.
-func (s *Store) locate(id integrity.PayloadID) (at pack.Place, err error) {
+func (s *Store) locate(id integrity.PayloadID) (at pack.Location, err error) {
 	key := s.Shard.Store.Key(store.RowBlock, id.Topic, id.Base)
 	if id.IsPart {
 		key = s.Shard.Store.Key(store.RowPart, id.Topic, id.Base, uint64(id.Part))
@@ -73,7 +73,7 @@ func (s *Store) locate(id integrity.PayloadID) (at pack.Place, err error) {
 
 // read reads a payload from its payload file, following it if a checkpoint moves it. If it is damaged, read marks the pack and returns
 // integrity.ErrDamaged, joined with the cause, and the location.
-func (s *Store) read(p payload) ([]byte, pack.Place, error) {
+func (s *Store) read(p payload) ([]byte, pack.Location, error) {
 	for at := p.at; at.Length > 0; {
 		data, err := s.Shard.Store.Packs.Read(p.id.Topic, p.id.Base, at)
 		detail := store.PackDamage(err)
@@ -89,7 +89,7 @@ func (s *Store) read(p payload) ([]byte, pack.Place, error) {
 			return nil, at, errors.Join(integrity.ErrDamaged, cause)
 		}
 	}
-	return nil, pack.Place{}, integrity.ErrAbsent
+	return nil, pack.Location{}, integrity.ErrAbsent
 }
 
 // ReadPayload implements integrity.Store.
@@ -175,7 +175,7 @@ func (s *Store) ScrubPayloads(cursor []byte, pace integrity.Pace) (next []byte, 
 	if err != nil {
 		return nil, err
 	}
-	for span, cost := range pack.Spans(batch, func(p *payload) pack.Place { return p.at }) {
+	for span, cost := range pack.Spans(batch, func(p *payload) pack.Location { return p.at }) {
 		if err := pace(cost); err != nil {
 			return nil, err
 		}

@@ -14,7 +14,7 @@ import (
 // Session is one node's client session. It keeps the results of the node's numbered commands, from the lowest number still awaited, so
 // that a command with an unknown outcome can be proposed again and is applied only once.
 type Session struct {
-	ID    proto.IntakeID
+	ID    proto.SessionID
 	Node  proto.NodeID
 	Nonce uint64
 	// LastActive is the cluster time of the last entry that had commands from this session.
@@ -58,7 +58,7 @@ type grantRecord struct {
 
 func (o *Outcome) set(r *proto.Result) {
 	*o = Outcome{done: true, code: r.Code, published: r.Published, count: r.Count}
-	plain := r.Intake == 0 && r.RetryAfter == 0 && r.Inflight == 0 && r.ExpiresAt == 0 && r.Original == (proto.MessageID{}) &&
+	plain := r.Session == 0 && r.RetryAfter == 0 && r.Inflight == 0 && r.ExpiresAt == 0 && r.Original == (proto.MessageID{}) &&
 		r.Revision == 0 && r.Next == 0 && r.Upload == 0 && (r.Stream == nil || onlyValue(r))
 	if plain && r.Stream != nil {
 		o.value = r.Stream.Value
@@ -151,7 +151,7 @@ func (in *Session) Find(n uint64) *Outcome {
 }
 
 // InWindow reports whether command number n is within the session's window of outstanding commands.
-func (in *Session) InWindow(n uint64) bool { return n-in.Lowest < limits.IntakeOpenMax }
+func (in *Session) InWindow(n uint64) bool { return n-in.Lowest < limits.SessionOpenMax }
 
 // Record stores the result of command n, which must be within the window (see InWindow).
 func (in *Session) Record(n uint64, r *proto.Result) {
@@ -171,11 +171,11 @@ func (in *Session) extend(high uint64) {
 	in.High = max(in.High, high)
 }
 
-const intakeRowVersion = 1
+const sessionRowVersion = 1
 
 // AppendRow appends the session's checkpoint row, which includes its recorded results.
 func (in *Session) AppendRow(b []byte) []byte {
-	b = append(b, intakeRowVersion)
+	b = append(b, sessionRowVersion)
 	b = codec.AppendBytes(b, in.Node)
 	b = binary.AppendUvarint(b, in.Nonce)
 	b = codec.AppendVarint(b, in.LastActive)
@@ -198,14 +198,14 @@ func (in *Session) AppendRow(b []byte) []byte {
 }
 
 // Parse decodes what Session.AppendRow wrote.
-func Parse(id proto.IntakeID, row []byte) (*Session, error) {
+func Parse(id proto.SessionID, row []byte) (*Session, error) {
 	r := proto.NewReader(row)
-	if r.Byte() != intakeRowVersion {
+	if r.Byte() != sessionRowVersion {
 		return nil, proto.ErrMalformed
 	}
 	in := &Session{ID: id, Node: proto.NodeID(r.Bytes()), Nonce: r.Uvarint(), LastActive: r.Varint(), Lowest: r.Uvarint()}
 	high := r.Uvarint()
-	if r.Failed || high < in.Lowest || high-in.Lowest > limits.IntakeOpenMax {
+	if r.Failed || high < in.Lowest || high-in.Lowest > limits.SessionOpenMax {
 		return nil, proto.ErrMalformed
 	}
 	in.High = in.Lowest

@@ -11,19 +11,19 @@ import (
 
 // Table is the store.StatePart for client sessions.
 type Table struct {
-	ByID map[proto.IntakeID]*Session
+	ByID map[proto.SessionID]*Session
 	// Removed lists the closed sessions whose rows the next checkpoint deletes.
-	Removed []proto.IntakeID
+	Removed []proto.SessionID
 }
 
 // Reset removes all sessions from memory.
-func (s *Table) Reset() { *s = Table{ByID: make(map[proto.IntakeID]*Session)} }
+func (s *Table) Reset() { *s = Table{ByID: make(map[proto.SessionID]*Session)} }
 
 // Load reads the sessions of the last checkpoint.
 func (s *Table) Load(scan store.ScanFunc) error {
-	return scan(store.RowIntake, func(key, row []byte) (err error) {
+	return scan(store.RowSession, func(key, row []byte) (err error) {
 		id, _ := store.KeyPart(key, 0)
-		s.ByID[proto.IntakeID(id)], err = Parse(proto.IntakeID(id), row)
+		s.ByID[proto.SessionID(id)], err = Parse(proto.SessionID(id), row)
 		return err
 	})
 }
@@ -31,11 +31,11 @@ func (s *Table) Load(scan store.ScanFunc) error {
 // Save writes every open session and deletes the closed ones.
 func (s *Table) Save(w *store.CheckpointWriter) {
 	for _, id := range s.Removed {
-		w.Delete(store.RowIntake, uint64(id))
+		w.Delete(store.RowSession, uint64(id))
 	}
 	s.Removed = nil
 	for _, id := range order.SortedKeys(s.ByID) {
-		w.Put(s.ByID[id].AppendRow(nil), store.RowIntake, uint64(id))
+		w.Put(s.ByID[id].AppendRow(nil), store.RowSession, uint64(id))
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/census"
+	"tercet.dev/tercet/engine/proto/inventory"
 	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/errs"
@@ -220,7 +220,7 @@ func (s *Speculation) openGroups(f *fork, t *topic.Topic, u *trait.Use) (err err
 	// Copy all groups if the command uses them all, or if it would create a group in a topic at its limit of groups, so that the limit is
 	// enforced.
 	all := u.All || u.Named && len(group.Of(t).ByName)+f.uncopied(t) >= limits.GroupsPerTopicMax && group.Of(t).ByName[u.Group] == nil
-	if o := f.origins[t]; o != nil && u.Named && group.Of(o.source).ByName[census.UnroutedGroup] != nil {
+	if o := f.origins[t]; o != nil && u.Named && group.Of(o.source).ByName[inventory.UnroutedGroup] != nil {
 		all = true // a new group may replace it
 	}
 	if inTime && err == nil && (all || u.Removes) {

@@ -87,10 +87,10 @@ func (t *Transaction) Cancel() { t.canceled.Store(true) }
 // Probe checks whether a client's request may have run already. It returns nil if the request is safe to run. Otherwise it returns a
 // command that the leader proposes alone, under the request's sequence number. That command's result is the request's recorded result, or
 // has Parked set if there is none. tag is nil unless the request is a connector's.
-func (t *Transaction) Probe(intake proto.IntakeID, number uint64, tag *proto.Tag) []byte {
+func (t *Transaction) Probe(session proto.SessionID, number uint64, tag *proto.Tag) []byte {
 	t.lockAlways()
 	defer t.unlock()
-	if t.mayRun(proto.RequestID{Intake: intake, Number: number}, tag) {
+	if t.mayRun(proto.RequestID{Session: session, Number: number}, tag) {
 		return nil
 	}
 	return (&proto.TransactionOutcome{}).AppendTo(nil)
@@ -242,8 +242,8 @@ func (t *Transaction) Consumes() (consumes, grows bool) {
 func (t *Transaction) Stores() bool { return t.stores }
 
 // Add ends the current request, whose result the commit will record.
-func (t *Transaction) Add(intake proto.IntakeID, number uint64, tag *proto.Tag, res *proto.Result) {
-	r := transactionRequest{Intake: intake, Number: number, tag: tag}
+func (t *Transaction) Add(session proto.SessionID, number uint64, tag *proto.Tag, res *proto.Result) {
+	r := transactionRequest{Session: session, Number: number, tag: tag}
 	r.Upload = t.upload
 	switch {
 	case res.HasContents():

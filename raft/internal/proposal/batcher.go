@@ -112,7 +112,7 @@ type batcher struct {
 	partFrom  time.Time
 	partDelay time.Duration
 	// orders tracks, per client session, the pipelined (ordered) commands accepted since the batcher last opened.
-	orders map[proto.IntakeID]*sessionOrder
+	orders map[proto.SessionID]*sessionOrder
 	// pressed caches whether the log had too much unsynced data at the last check.
 	pressed bool
 	idle    bool
@@ -198,7 +198,7 @@ func (c *batcher) enqueue(o *command.Op) {
 			// While the disk lags, commands queue here instead of being rejected, because most disks stall briefly now and then. Only a
 			// full queue rejects them.
 			var err *errs.Error
-			if c.bytes > 0 && c.bytes+int64(len(o.Bytes)) > c.bytesMax || len(c.queue)-c.head+len(c.parts) >= limits.IntakeOpenMax {
+			if c.bytes > 0 && c.bytes+int64(len(o.Bytes)) > c.bytesMax || len(c.queue)-c.head+len(c.parts) >= limits.SessionOpenMax {
 				err = &errs.Error{Code: errs.Overloaded, Message: "the leader's queue is full", RetryAfter: time.Second}
 				if c.pressed {
 					err.Message = "the disk cannot keep up"
@@ -670,7 +670,7 @@ func (c *batcher) build(ops, woken []*command.Op) *Batch {
 	// Every command carries its session's lowest outstanding sequence number. The log entry records one such value per session: the
 	// highest, which is the most recent.
 	type bound struct {
-		session proto.IntakeID
+		session proto.SessionID
 		lowest  uint64
 	}
 	var boundsArray [4]bound

@@ -103,7 +103,7 @@ func decodeForwarded(b []byte, now time.Time) (*command.Op, error) {
 	if len(r.Rest) < 8 {
 		return nil, codec.ErrMalformed
 	}
-	o := &command.Op{Session: proto.IntakeID(binary.LittleEndian.Uint64(r.Rest))}
+	o := &command.Op{Session: proto.SessionID(binary.LittleEndian.Uint64(r.Rest))}
 	r.Rest = r.Rest[8:]
 	o.Number, o.Lowest = r.Uvarint(), r.Uvarint()
 	waited, wait := r.Uvarint(), r.Uvarint()
@@ -297,7 +297,7 @@ type inbox struct {
 }
 
 type forwardKey struct {
-	session proto.IntakeID
+	session proto.SessionID
 	number  uint64
 }
 
@@ -396,7 +396,7 @@ func pinger(mesh *peer.Mesh) func(context.Context, proto.NodeID) error {
 	}
 }
 
-func withdrawBody(session proto.IntakeID, number uint64) []byte {
+func withdrawBody(session proto.SessionID, number uint64) []byte {
 	return binary.AppendUvarint(binary.LittleEndian.AppendUint64(nil, uint64(session)), number)
 }
 
@@ -423,7 +423,7 @@ func (l *Leader) ServeWithdraw(body []byte) ([]byte, error) {
 	if len(r.Rest) < 8 {
 		return nil, codec.ErrMalformed
 	}
-	key := forwardKey{session: proto.IntakeID(binary.LittleEndian.Uint64(r.Rest))}
+	key := forwardKey{session: proto.SessionID(binary.LittleEndian.Uint64(r.Rest))}
 	r.Rest = r.Rest[8:]
 	key.number = r.Uvarint()
 	if r.Failed {

@@ -19,7 +19,7 @@ func TestForwardedCommandRoundTrip(t *testing.T) {
 		{Session: 7, Number: 9, Lowest: 3, Bytes: publishCommand("t", "x", "y"), Require: AllZones},
 		{Session: 1 << 60, Number: 1 << 50, Lowest: 1, Bytes: receiveCommand("t", "g", 10), Since: now.Add(-3 * time.Second), Repeat: true, WaitUntil: now.Add(time.Second)},
 		{Session: 7, Number: 10, Lowest: 3, Bytes: publishCommand("t", "x"), Require: InSyncZones},
-		{Bytes: (&proto.OpenIntake{Node: "n1.x", Nonce: 5}).AppendTo(nil), Require: Majority},
+		{Bytes: (&proto.OpenSession{Node: "n1.x", Nonce: 5}).AppendTo(nil), Require: Majority},
 	} {
 		if err := o.Inspect(); err != nil {
 			t.Fatal(err)

@@ -226,12 +226,12 @@ func TestAcknowledgementsBesideASilentZone(t *testing.T) {
 		poll(t, "the publish to wait", func() bool { return g.leader.AwaitingZones() == 1 })
 		// As many commands come and go as there are numbers, but for a few.
 		s.mu.Lock()
-		calls := make([]*Call, limits.IntakeOpenMax)
+		calls := make([]*Call, limits.SessionOpenMax)
 		for i := s.lowest; i < s.next; i++ {
-			calls[i%limits.IntakeOpenMax] = s.calls[i%uint64(len(s.calls))]
+			calls[i%limits.SessionOpenMax] = s.calls[i%uint64(len(s.calls))]
 		}
 		s.calls = calls
-		s.next += limits.IntakeOpenMax - 50
+		s.next += limits.SessionOpenMax - 50
 		s.mu.Unlock()
 		var acks []<-chan Reply
 		for _, d := range leased {

@@ -11,11 +11,11 @@ import (
 type sessionOrder struct{ queued, proposed order }
 
 // orderLocked returns a session's ordering state, creating it if needed.
-func (c *batcher) orderLocked(id proto.IntakeID) *sessionOrder {
+func (c *batcher) orderLocked(id proto.SessionID) *sessionOrder {
 	l := c.orders[id]
 	if l == nil {
 		if c.orders == nil {
-			c.orders = make(map[proto.IntakeID]*sessionOrder)
+			c.orders = make(map[proto.SessionID]*sessionOrder)
 		}
 		l = &sessionOrder{queued: order{holes: make(map[uint64]struct{})}, proposed: order{holes: make(map[uint64]struct{})}}
 		c.orders[id] = l

@@ -89,7 +89,7 @@ type Session struct {
 	}
 
 	mu      sync.Mutex
-	id      proto.IntakeID // the replicated session ID; 0 until the session is open
+	id      proto.SessionID // the replicated session ID; 0 until the session is open
 	route   Route
 	closing *errs.Error // once set, new calls fail with this error
 	// calls is a ring buffer of the outstanding commands, with sequence numbers lowest to next-1.
@@ -134,7 +134,7 @@ type Call struct {
 
 	// sentTo is the node that has the call's current attempt, or empty if none does. The session's lock guards it and the following fields.
 	sentTo   proto.NodeID
-	session  proto.IntakeID
+	session  proto.SessionID
 	sent     int  // number of times the call was sent
 	proposed bool // may have been proposed
 	isHeld   bool
@@ -360,10 +360,10 @@ func (s *Session) Do(ctx context.Context, c *Call) (Reply, *errs.Error) {
 }
 
 // mustHoldLocked reports whether c cannot be sent yet: the session is not open, has no leader, or c is too far ahead of the lowest
-// outstanding sequence number. The engine keeps results for only IntakeOpenMax numbers from that one on, and a publish that waits for an
+// outstanding sequence number. The engine keeps results for only SessionOpenMax numbers from that one on, and a publish that waits for an
 // unresponsive zone can stay outstanding for long.
 func (s *Session) mustHoldLocked(c *Call) bool {
-	return s.id == 0 || s.route.Node == "" || c.number-s.lowest >= limits.IntakeOpenMax-1
+	return s.id == 0 || s.route.Node == "" || c.number-s.lowest >= limits.SessionOpenMax-1
 }
 
 // smallCommand is the size up to which a command is exempt from the limit on the session's outstanding bytes. It is less than the memory
@@ -374,7 +374,7 @@ const smallCommand = 256
 func (s *Session) roomLocked(n int) *errs.Error {
 	// Calls abandoned before they were sent leave gaps in the sequence numbers, so limit the range of numbers as well as the count of
 	// calls.
-	if s.open >= limits.IntakeOpenMax-1 || s.next-s.lowest >= 2*limits.IntakeOpenMax {
+	if s.open >= limits.SessionOpenMax-1 || s.next-s.lowest >= 2*limits.SessionOpenMax {
 		return &errs.Error{Code: errs.Overloaded, Message: "too many requests are outstanding on this node", RetryAfter: time.Second}
 	}
 	// Publishes that wait for a zone's disk may use up the session's byte limit, so small commands such as acknowledgements are limited
@@ -445,7 +445,7 @@ func (s *Session) findLocked(number uint64) *Call {
 
 // sessionChanged reports whether call c may have been applied under an earlier session ID, so that the engine could not deduplicate a
 // retry.
-func (c *Call) sessionChanged(id proto.IntakeID) bool { return c.proposed && c.session != id }
+func (c *Call) sessionChanged(id proto.SessionID) bool { return c.proposed && c.session != id }
 
 // sendLocked builds c's next attempt, addressed to the current leader.
 func (s *Session) sendLocked(c *Call) *command.Op {
@@ -571,7 +571,7 @@ func (s *Session) complete(number uint64, attempt uint32, reply *Reply, out comm
 	}
 	switch out.Kind {
 	case command.Replied:
-		if reply.Code == errs.IntakeClosed {
+		if reply.Code == errs.SessionClosed {
 			s.closedLocked(c)
 			s.unlock()
 			return
@@ -679,7 +679,7 @@ func (s *Session) finishAll(ops []*command.Op) {
 		switch {
 		case c == nil:
 		case c.current != o, !c.abandoned.IsZero(), c.stoppedEarly(&o.Reply),
-			o.Reply.Code == errs.IntakeClosed, o.Reply.Code == errs.OutcomeUnknown:
+			o.Reply.Code == errs.SessionClosed, o.Reply.Code == errs.OutcomeUnknown:
 			// Fall back to the general method complete for these rare cases. It takes the lock itself.
 			s.unlock()
 			s.complete(o.Number, o.Attempt, &o.Reply, command.Outcome{Kind: command.Replied, Zones: o.Reply.Zones})
@@ -690,7 +690,7 @@ func (s *Session) finishAll(ops []*command.Op) {
 	}
 }
 
-// closedLocked handles a result that says that the client session was closed (IntakeClosed), so that this attempt had no effect. If it was
+// closedLocked handles a result that says that the client session was closed (SessionClosed), so that this attempt had no effect. If it was
 // the only attempt, the call is resent once a new session is open. Otherwise its outcome is unknown.
 func (s *Session) closedLocked(c *Call) {
 	if s.id == c.session {
@@ -803,7 +803,7 @@ func (s *Session) SetRoute(r Route) {
 	syncutil.Signal(s.kick)
 }
 
-func (s *Session) opened(id proto.IntakeID) {
+func (s *Session) opened(id proto.SessionID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.id = id
@@ -885,7 +885,7 @@ func (s *Session) renew(turn uint64) {
 		}
 		// Give a long poll a new sequence number only in the round assigned to it, or in any round once half of the range of numbers that a
 		// session may have outstanding is in use.
-		mine := n%renewRounds == turn || s.next-s.lowest >= limits.IntakeOpenMax/2
+		mine := n%renewRounds == turn || s.next-s.lowest >= limits.SessionOpenMax/2
 		if mine && !c.isHeld && c.waitUntil.After(soon) {
 			ops = append(ops, c.current)
 		}

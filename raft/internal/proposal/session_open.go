@@ -41,7 +41,7 @@ func (s *Session) Submit(c *Call, notify func(*Call)) {
 	s.submit(c)
 }
 
-// KeepAlive sends an empty command if the session has been idle for this long. The cluster closes a session after limits.IntakeSilenceMax.
+// KeepAlive sends an empty command if the session has been idle for this long. The cluster closes a session after limits.SessionSilenceMax.
 func (s *Session) KeepAlive(every time.Duration) {
 	if s.idle(every) {
 		s.Tick()
@@ -54,7 +54,7 @@ func (s *Session) Tick() {
 }
 
 // ID returns the session's ID in the replicated state, or 0 while it is not open.
-func (s *Session) ID() proto.IntakeID {
+func (s *Session) ID() proto.SessionID {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.id
@@ -78,11 +78,11 @@ func (s *Session) Open(r Route) {
 		s.opening.number = binary.LittleEndian.Uint64(b[:]) | 1
 	}
 	s.opening.route, s.opening.next = r, now.Add(250*time.Millisecond)
-	cmd := &proto.OpenIntake{Node: s.name, Nonce: s.opening.number}
+	cmd := &proto.OpenSession{Node: s.name, Nonce: s.opening.number}
 	o := &command.Op{Request: command.OwnRequest(cmd), Repeat: true}
 	o.From = command.OriginFunc(func(o *command.Op, out command.Outcome) {
-		if out.Kind == command.Replied && o.Reply.Code == errs.OK && o.Reply.Intake != 0 {
-			s.opened(o.Reply.Intake)
+		if out.Kind == command.Replied && o.Reply.Code == errs.OK && o.Reply.Session != 0 {
+			s.opened(o.Reply.Session)
 		}
 	})
 	s.sender.send(r.Node, []*command.Op{o})

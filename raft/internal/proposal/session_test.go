@@ -69,7 +69,7 @@ func (f *fakeCluster) handle(to proto.NodeID, o *command.Op) {
 		}
 	}
 	if o.Number < f.lowest {
-		o.Reply.Result.Code = errs.IntakeClosed
+		o.Reply.Result.Code = errs.SessionClosed
 	} else {
 		id, again := f.applied[o.Number]
 		if !again {
@@ -402,7 +402,7 @@ func TestSessionRenewsWhatHoldsTooMuchBack(t *testing.T) {
 		t.Error("renewed again")
 	}
 	// Before the numbers run out it is renewed whoever's turn it is.
-	for range limits.IntakeOpenMax / 2 {
+	for range limits.SessionOpenMax / 2 {
 		in.submit(&Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: proto.CmdReceive}}, notify: func(*Call) {}})
 		s.ops[len(s.ops)-1].End(command.Outcome{Kind: command.Replied})
 	}
@@ -433,7 +433,7 @@ func TestSessionKeepsNearTheLowestNumber(t *testing.T) {
 	}
 	answer := func() {
 		for _, o := range s.ops {
-			if o.Number-o.Lowest >= limits.IntakeOpenMax {
+			if o.Number-o.Lowest >= limits.SessionOpenMax {
 				t.Fatalf("number %d is sent with %d as the lowest", o.Number, o.Lowest)
 			}
 			o.End(command.Outcome{Kind: command.Replied})
@@ -445,7 +445,7 @@ func TestSessionKeepsNearTheLowestNumber(t *testing.T) {
 	s.ops = nil
 	in.submit(waitingCall(now, func(*Call) {}))
 	s.ops = nil // it stays where it waits: under another number it would be too far ahead
-	for range limits.IntakeOpenMax + more {
+	for range limits.SessionOpenMax + more {
 		submit()
 		answer()
 	}
@@ -454,7 +454,7 @@ func TestSessionKeepsNearTheLowestNumber(t *testing.T) {
 	}
 	in.flush()
 	answer()
-	if done != limits.IntakeOpenMax-3 || in.Outstanding() != submitted+1-done || len(s.withdrawn) > 0 {
+	if done != limits.SessionOpenMax-3 || in.Outstanding() != submitted+1-done || len(s.withdrawn) > 0 {
 		t.Fatalf("%d of %d are done, %d are left, %d withdrawn", done, submitted, in.Outstanding(), len(s.withdrawn))
 	}
 	// Callers that go away leave their numbers, for which there is an end.
@@ -463,7 +463,7 @@ func TestSessionKeepsNearTheLowestNumber(t *testing.T) {
 	for code := errs.OK; code != errs.Overloaded; {
 		_, err := in.Do(over, &Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: proto.CmdSettle}}})
 		code = err.Code
-		if in.next-in.lowest > 2*limits.IntakeOpenMax {
+		if in.next-in.lowest > 2*limits.SessionOpenMax {
 			t.Fatal("numbers without end")
 		}
 	}
@@ -525,7 +525,7 @@ func TestSessionClosedByTheCluster(t *testing.T) {
 	second, third := Call("y", 3), Call("z", 4)
 	s.sent()[3].EndAgain(true) // it waits for its repetition, and may have been applied
 	for _, o := range s.sent()[1:3] {
-		o.Reply.Result.Code = errs.IntakeClosed
+		o.Reply.Result.Code = errs.SessionClosed
 		o.End(command.Outcome{Kind: command.Replied})
 	}
 	if err := <-first; err == nil || err.Code != errs.OutcomeUnknown {

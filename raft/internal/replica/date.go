@@ -37,8 +37,8 @@ const (
 	outage
 )
 
-// dateKeeper replicates the date on which the voters agree. See "The date" in raft/DESIGN.md.
-type dateKeeper struct {
+// dateReplicator replicates the date on which the voters agree. See "The date" in raft/DESIGN.md.
+type dateReplicator struct {
 	r    *Replica
 	busy atomic.Bool
 	// askedAt is used only by Tick.
@@ -66,7 +66,7 @@ func (r *Replica) ResetDate(ctx context.Context) error {
 }
 
 // bootstrap proposes a cluster's first command, whose timestamp becomes the agreed date. It does not block.
-func (d *dateKeeper) bootstrap(first *proto.Init) {
+func (d *dateReplicator) bootstrap(first *proto.Init) {
 	d.r.tasks.Go(func() {
 		if agreed, ok := d.survey(context.Background()); ok { // otherwise watchOpening starts over
 			d.r.Clock.Bootstrap(agreed.Low)
@@ -77,7 +77,7 @@ func (d *dateKeeper) bootstrap(first *proto.Init) {
 
 // resumed reports whether the leader of a term may serve. Otherwise it begins to count the downtime,
 // and opens the service afterwards. It does not block.
-func (d *dateKeeper) resumed(term uint64) bool {
+func (d *dateReplicator) resumed(term uint64) bool {
 	if d.r.Clock.Continuous() {
 		return true
 	}
@@ -91,7 +91,7 @@ func (d *dateKeeper) resumed(term uint64) bool {
 }
 
 // step records a step of the voters' clocks, so that timestamps follow it and the next outage does not count it as downtime.
-func (d *dateKeeper) step() {
+func (d *dateReplicator) step() {
 	term := d.r.OpenTerm()
 	if term == 0 || time.Since(d.askedAt) < dateEvery {
 		return
@@ -103,7 +103,7 @@ func (d *dateKeeper) step() {
 }
 
 // uncounted estimates the downtime that no leader has counted yet, by this node's clock alone.
-func (d *dateKeeper) uncounted() int64 {
+func (d *dateReplicator) uncounted() int64 {
 	if d.r.Clock.Continuous() {
 		return 0
 	}
@@ -111,7 +111,7 @@ func (d *dateKeeper) uncounted() int64 {
 	return max(d.own().Low-s.Offset-s.SetBack, 0)
 }
 
-func (d *dateKeeper) start(attempt func()) {
+func (d *dateReplicator) start(attempt func()) {
 	if d.busy.CompareAndSwap(false, true) {
 		d.r.tasks.Go(func() {
 			defer d.busy.Store(false)
@@ -121,7 +121,7 @@ func (d *dateKeeper) start(attempt func()) {
 }
 
 // record reports whether the replicated date agrees with the voters, after correcting it if necessary.
-func (d *dateKeeper) record(term uint64, why dateCause) bool {
+func (d *dateReplicator) record(term uint64, why dateCause) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), dateTimeout)
 	defer cancel()
 	agreed, ok := d.survey(ctx)
@@ -129,7 +129,7 @@ func (d *dateKeeper) record(term uint64, why dateCause) bool {
 }
 
 // correct moves the replicated date into the bounds.
-func (d *dateKeeper) correct(ctx context.Context, agreed clock.Bounds, why dateCause) error {
+func (d *dateReplicator) correct(ctx context.Context, agreed clock.Bounds, why dateCause) error {
 	offset, differs := d.nearest(agreed)
 	if !differs {
 		return nil
@@ -143,7 +143,7 @@ func (d *dateKeeper) correct(ctx context.Context, agreed clock.Bounds, why dateC
 // nearest returns the offset within the bounds that is nearest to the replicated one, and whether they differ.
 //
 // A virtual clock is never lowered, since it is ahead on purpose.
-func (d *dateKeeper) nearest(b clock.Bounds) (offset int64, differs bool) {
+func (d *dateReplicator) nearest(b clock.Bounds) (offset int64, differs bool) {
 	if d.r.cfg.VirtualClock {
 		b.High = math.MaxInt64
 	}
@@ -151,7 +151,7 @@ func (d *dateKeeper) nearest(b clock.Bounds) (offset int64, differs bool) {
 }
 
 // survey reads the voters' clocks.
-func (d *dateKeeper) survey(ctx context.Context) (clock.Bounds, bool) {
+func (d *dateReplicator) survey(ctx context.Context) (clock.Bounds, bool) {
 	ctx, cancel := context.WithTimeout(ctx, dateTimeout)
 	defer cancel()
 	voters := d.r.Voters()
@@ -183,7 +183,7 @@ func (d *dateKeeper) survey(ctx context.Context) (clock.Bounds, bool) {
 }
 
 // read asks a voter for its clock until it responds or ctx ends.
-func (d *dateKeeper) read(ctx context.Context, id proto.NodeID) (clock.Bounds, bool) {
+func (d *dateReplicator) read(ctx context.Context, id proto.NodeID) (clock.Bounds, bool) {
 	if id == d.r.cfg.ID {
 		return d.own(), true
 	}
@@ -199,7 +199,7 @@ func (d *dateKeeper) read(ctx context.Context, id proto.NodeID) (clock.Bounds, b
 	}
 }
 
-func (d *dateKeeper) own() clock.Bounds {
+func (d *dateReplicator) own() clock.Bounds {
 	before, wall, after := d.r.Clock.Cluster(), d.r.Clock.Date(), d.r.Clock.Cluster()
 	return clock.Bounds{Low: wall - after, High: wall - before}
 }

@@ -130,7 +130,7 @@ type Replica struct {
 	meter   logMeter
 	reads   *readRounds
 	guard   guard
-	date    dateKeeper
+	date    dateReplicator
 	early   earlyElection
 
 	watchdog watchdog

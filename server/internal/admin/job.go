@@ -90,10 +90,10 @@ func jobError(ctx context.Context, x *request.Context, c *proto.Job, code errs.C
 // stateInGroup returns how the request's group has finished with a message. A command's result cannot say that, because replicas
 // remember it for different times.
 func stateInGroup(ctx context.Context, x *request.Context, id proto.MessageID) (proto.MessageState, *errs.Error) {
-	a, e := x.Query(ctx, proto.Query{Kind: proto.QueryStory, Topic: x.Topic, ID: id, Max: 1})
-	if a.Story != nil {
-		if i := slices.IndexFunc(a.Story.Groups, func(g proto.GroupStory) bool { return g.Group == x.Group }); i >= 0 {
-			return a.Story.Groups[i].State, e
+	a, e := x.Query(ctx, proto.Query{Kind: proto.QueryTimeline, Topic: x.Topic, ID: id, Max: 1})
+	if a.Timeline != nil {
+		if i := slices.IndexFunc(a.Timeline.Groups, func(g proto.GroupTimeline) bool { return g.Group == x.Group }); i >= 0 {
+			return a.Timeline.Groups[i].State, e
 		}
 	}
 	return proto.StateFinished, e

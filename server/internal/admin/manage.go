@@ -56,16 +56,16 @@ func beforeMessage(ctx context.Context, x *request.Context, text string) (at pro
 	if e != nil {
 		return at, e
 	}
-	answer, e := x.Query(ctx, proto.Query{Kind: proto.QueryStory, Topic: x.Topic, ID: id.Original(), Max: 1})
+	answer, e := x.Query(ctx, proto.Query{Kind: proto.QueryTimeline, Topic: x.Topic, ID: id.Original(), Max: 1})
 	switch {
 	case e != nil:
 		return at, e
-	case answer.Story == nil, answer.Story.State == proto.StateReplaced:
+	case answer.Timeline == nil, answer.Timeline.State == proto.StateReplaced:
 		return at, errs.Of(errs.MessageNotFound)
-	case answer.Story.State == proto.StateDelayed:
+	case answer.Timeline.State == proto.StateDelayed:
 		return at, errs.New(errs.Conflict, "the message is still delayed, so it has no position in the topic")
 	}
-	at, _ = answer.Story.Message.Stream.Prev() // cannot fail: no message has the lowest ID, 0-0
+	at, _ = answer.Timeline.Message.Stream.Prev() // cannot fail: no message has the lowest ID, 0-0
 	return at, nil
 }
 

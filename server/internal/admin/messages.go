@@ -143,24 +143,24 @@ func serveTimeline(x *request.Context, topic string) (any, *errs.Error) {
 				return nil, e
 			}
 		}
-		query := proto.Query{Kind: proto.QueryStory, Topic: topic, ID: id.Original(), Max: 1}
+		query := proto.Query{Kind: proto.QueryTimeline, Topic: topic, ID: id.Original(), Max: 1}
 		answer, e := x.Query(ctx, query)
-		if e == nil && answer.Story == nil {
+		if e == nil && answer.Timeline == nil {
 			e = errs.Of(errs.MessageNotFound)
 		}
 		if e != nil && e.Code == errs.MessageNotFound && id.Kind == proto.KindDuplicate && verify != "true" {
 			// An idempotency key outlasts a message that was cancelled or removed.
-			return wire.Story{MessageID: sealer.MessageID(id), Topic: topic, State: "gone", DuplicateOf: sealer.MessageID(id.Original()), Groups: []wire.GroupStory{}}, nil
+			return wire.Timeline{MessageID: sealer.MessageID(id), Topic: topic, State: "gone", DuplicateOf: sealer.MessageID(id.Original()), Groups: []wire.GroupTimeline{}}, nil
 		}
 		if e != nil {
 			return nil, notInTopic(e, topic)
 		}
-		out := timelineOf(topic, sealer, answer.Story)
+		out := timelineOf(topic, sealer, answer.Timeline)
 		if id.Kind == proto.KindDuplicate {
 			out.MessageID, out.DuplicateOf = sealer.MessageID(id), out.MessageID
 		}
-		if searches && answer.Story.Message.Large == nil {
-			out.Body = answer.Story.Message.Body
+		if searches && answer.Timeline.Message.Large == nil {
+			out.Body = answer.Timeline.Message.Body
 			x.ChargeBytes(int64(len(out.Body)))
 		}
 		if verify == "true" {
@@ -170,7 +170,7 @@ func serveTimeline(x *request.Context, topic string) (any, *errs.Error) {
 			if x.Cluster == nil {
 				return nil, errs.New(errs.Unsupported, "this backend has no replicas to verify")
 			}
-			out.Zones = verifyCopies(ctx, x, query, answer.Story)
+			out.Zones = verifyCopies(ctx, x, query, answer.Timeline)
 			same := true
 			for i := range out.Zones {
 				same = same && out.Zones[i].Same
@@ -181,16 +181,16 @@ func serveTimeline(x *request.Context, topic string) (any, *errs.Error) {
 	})
 }
 
-func timelineOf(topic string, sealer *proto.Sealer, s *proto.Story) wire.Story {
+func timelineOf(topic string, sealer *proto.Sealer, s *proto.Timeline) wire.Timeline {
 	d := &s.Message
 	if s.State == proto.StateReplaced {
-		return wire.Story{MessageID: sealer.MessageID(d.ID), Topic: topic, State: s.State.String(), Groups: []wire.GroupStory{},
+		return wire.Timeline{MessageID: sealer.MessageID(d.ID), Topic: topic, State: s.State.String(), Groups: []wire.GroupTimeline{},
 			ReplacedBy: sealer.MessageID(s.ReplacedBy), ReplacedAt: request.FormatTime(s.ReplacedAt)}
 	}
-	out := wire.Story{
+	out := wire.Timeline{
 		MessageID: sealer.MessageID(d.ID), Topic: topic, State: "visible", Offset: d.Receipt.Offset, PublishedAt: request.FormatTime(d.PublishedAt), VisibleAt: request.FormatTime(s.VisibleAt),
 		ExpiresAt: request.FormatTime(d.ExpiresAt), ContentType: request.ContentType(d), DeploymentID: d.Deployment, Headers: request.HeaderMap(d.Headers), Bytes: s.Bytes, CRC32C: crcText(s.CRC),
-		Groups: make([]wire.GroupStory, 0, len(s.Groups)),
+		Groups: make([]wire.GroupTimeline, 0, len(s.Groups)),
 	}
 	if s.State == proto.StateDelayed {
 		out.State = "delayed"
@@ -204,7 +204,7 @@ func timelineOf(topic string, sealer *proto.Sealer, s *proto.Story) wire.Story {
 		if !utf8.ValidString(g.Group) {
 			path = strings.ReplaceAll(url.QueryEscape(g.Group), "+", "%20")
 		}
-		out.Groups = append(out.Groups, wire.GroupStory{
+		out.Groups = append(out.Groups, wire.GroupTimeline{
 			Group: g.Group, GroupPath: path, State: g.State.String(), Deliveries: g.Count, Consumer: g.Consumer, By: g.By, LeasedAt: request.FormatTime(g.LeasedAt), LeasedUntil: request.FormatTime(g.LeasedUntil), NextAt: request.FormatTime(g.NextAt),
 			ParkedAt: request.FormatTime(g.ParkedAt), Reason: reason, LastError: g.Error, FirstError: g.FirstError,
 		})
@@ -221,7 +221,7 @@ const (
 )
 
 // verifyCopies has every member read the message from its own disk, and compares the size and checksum with those of the publish.
-func verifyCopies(ctx context.Context, x *request.Context, query proto.Query, sent *proto.Story) []wire.ZoneCopy {
+func verifyCopies(ctx context.Context, x *request.Context, query proto.Query, sent *proto.Timeline) []wire.ZoneCopy {
 	nodes := x.Backend.Status().Nodes
 	if x.Cells != nil {
 		nodes = x.Cells.MembersOf(query.ID)
@@ -243,11 +243,11 @@ func verifyCopies(ctx context.Context, x *request.Context, query proto.Query, se
 			switch {
 			case err != nil:
 				c.Error = errs.From(err).Text()
-			case answer.Story == nil:
+			case answer.Timeline == nil:
 				c.Error = errs.Of(errs.MessageNotFound).Text()
 			default:
-				c.Bytes, c.CRC32C = answer.Story.Bytes, crcText(answer.Story.CRC)
-				c.Same = answer.Story.Bytes == sent.Bytes && answer.Story.CRC == sent.CRC
+				c.Bytes, c.CRC32C = answer.Timeline.Bytes, crcText(answer.Timeline.CRC)
+				c.Same = answer.Timeline.Bytes == sent.Bytes && answer.Timeline.CRC == sent.CRC
 			}
 			copies[i] = c
 		})

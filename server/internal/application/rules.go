@@ -76,27 +76,27 @@ func Roster(records []*Record, topic, group string) (roster *settings.Roster) {
 			continue
 		}
 		if roster == nil {
-			roster = &settings.Roster{Standings: map[string]settings.Standing{}}
+			roster = &settings.Roster{Statuses: map[string]settings.DeploymentStatus{}}
 		}
 		roster.Partial = roster.Partial || r.PartialUntil > 0
 		for _, d := range r.Deployments {
-			s := d.standing(topic, group)
-			if other, known := roster.Standings[d.ID]; !known || s < other {
-				roster.Standings[d.ID] = s
+			s := d.status(topic, group)
+			if other, known := roster.Statuses[d.ID]; !known || s < other {
+				roster.Statuses[d.ID] = s
 			}
 		}
 	}
 	if roster != nil {
-		maps.Copy(roster.Standings, foreigners(others, topic, group, roster.Standings))
-		maps.DeleteFunc(roster.Standings, func(id string, s settings.Standing) bool { return id == "" || s == 0 })
+		maps.Copy(roster.Statuses, foreignDeployments(others, topic, group, roster.Statuses))
+		maps.DeleteFunc(roster.Statuses, func(id string, s settings.DeploymentStatus) bool { return id == "" || s == 0 })
 	}
 	return roster
 }
 
-// foreigners returns the deployments of other applications that have routes of their own for a topic, as far as they fit in a
+// foreignDeployments returns the deployments of other applications that have routes of their own for a topic, as far as they fit in a
 // roster. It leaves out an application that has one of the own IDs, because its next ID may be applied to the group later.
-func foreigners(others []*Record, topic, group string, own map[string]settings.Standing) map[string]settings.Standing {
-	found := map[string]settings.Standing{}
+func foreignDeployments(others []*Record, topic, group string, own map[string]settings.DeploymentStatus) map[string]settings.DeploymentStatus {
+	found := map[string]settings.DeploymentStatus{}
 	shared := func(d *Deployment) bool {
 		_, has := own[d.ID]
 		return has && d.ID != ""
@@ -107,7 +107,7 @@ func foreigners(others []*Record, topic, group string, own map[string]settings.S
 			continue
 		}
 		for _, d := range slices.Backward(r.Deployments) {
-			if d.standing(topic, group) == settings.Elsewhere && len(own)+len(found) < limits.DeploymentsPerGroupMax {
+			if d.status(topic, group) == settings.Elsewhere && len(own)+len(found) < limits.DeploymentsPerGroupMax {
 				found[d.ID] = settings.Elsewhere
 			}
 		}
@@ -115,7 +115,7 @@ func foreigners(others []*Record, topic, group string, own map[string]settings.S
 	return found
 }
 
-func (d *Deployment) standing(topic, group string) settings.Standing {
+func (d *Deployment) status(topic, group string) settings.DeploymentStatus {
 	switch {
 	case !d.Takes(topic, ""):
 		return settings.Unrouted

@@ -20,7 +20,9 @@ func testDebounce(t *testing.T, cells []*celltest.Cell, topic string) {
 		equal(t, "the warning "+at.Warning, strings.Contains(at.Warning, "several cells"), warned)
 		return id
 	}
-	replacedBy := func(id string) string { return get(cells[2].Story(t.Context(), topic, id, false)).must(t).ReplacedBy }
+	replacedBy := func(id string) string {
+		return get(cells[2].Timeline(t.Context(), topic, id, false)).must(t).ReplacedBy
+	}
 	first, second := edit(1, false), edit(2, false)
 	equal(t, "in one cell", replacedBy(first), second)
 	move(t, cells[0], topic, 1)
@@ -50,13 +52,13 @@ func testOvertaken(t *testing.T, cells []*celltest.Cell, topic string) {
 		check(t, err)
 		return results
 	}
-	story := func(m api.SentMessage) wire.Story {
-		return get(cells[0].Story(t.Context(), topic, m.ID, false)).must(t)
+	timeline := func(m api.SentMessage) wire.Timeline {
+		return get(cells[0].Timeline(t.Context(), topic, m.ID, false)).must(t)
 	}
 	waiting := publish(edit(1, "a"), edit(1, "b"), edit(2, "a"))
 	sent := publish(edit(1, "a"), edit(1, "b"), edit(2, "a"), message(strings.Repeat("x", 101), keyed(keyOf[1])))
-	equal(t, "replacement by the overtaken message", story(waiting[0]).ReplacedBy, "")
-	equal(t, "its state", story(sent[0]).State, "delayed")
-	equal(t, "replacement by a resent message of another series", story(waiting[1]).ReplacedBy, sent[1].ID)
-	equal(t, "replacement by the later message", story(waiting[2]).ReplacedBy, sent[2].ID)
+	equal(t, "replacement by the overtaken message", timeline(waiting[0]).ReplacedBy, "")
+	equal(t, "its state", timeline(sent[0]).State, "delayed")
+	equal(t, "replacement by a resent message of another series", timeline(waiting[1]).ReplacedBy, sent[1].ID)
+	equal(t, "replacement by the later message", timeline(waiting[2]).ReplacedBy, sent[2].ID)
 }

@@ -76,7 +76,7 @@ func (x reader) read(q proto.Query) (proto.Answer, error) {
 		return x.in(documentCell(x.view, q.Table), q)
 	case proto.QueryDue, proto.QueryOverriddenGroups:
 		return x.in(x.view.Self, q)
-	case proto.QueryMessage, proto.QueryStory, proto.QueryVerify, proto.QueryLocate:
+	case proto.QueryMessage, proto.QueryTimeline, proto.QueryVerify, proto.QueryLocate:
 		cell := q.ID.Shard
 		if slices.Contains(x.view.Removed, cell) {
 			return proto.Answer{}, errs.Of(errs.MessageNotFound)
@@ -264,7 +264,7 @@ func (x reader) walk(rt *route.Route, first route.Cell, q proto.Query) (a proto.
 		found = true
 		if err != nil {
 			return a, nil, err
-		} else if a.More || a.Next != 0 || a.Census != nil || len(a.Messages)+len(a.Parked)+len(a.Topics) > 0 {
+		} else if a.More || a.Next != 0 || a.Inventory != nil || len(a.Messages)+len(a.Parked)+len(a.Topics) > 0 {
 			return a, cells[i:], nil
 		}
 	}

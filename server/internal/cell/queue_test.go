@@ -44,7 +44,7 @@ func testMove(t *testing.T, cells []*celltest.Cell, topic string) {
 		d := get(cells[2].ReceiveID(t.Context(), topic, "by-id", id, api.ReceiveOptions{Visibility: time.Minute})).must(t)
 		equal(t, "ID", d.ID, id)
 		check(t, cells[0].Acknowledge(t.Context(), topic, "by-id", d.Receipt))
-		equal(t, "verified", *get(cells[2].Story(t.Context(), topic, id, true)).must(t).Verified, true)
+		equal(t, "verified", *get(cells[2].Timeline(t.Context(), topic, id, true)).must(t).Verified, true)
 	}
 	sameItems(t, "the rest", consume(t, cells[2], topic, group), []string{"old", "new"})
 	sameItems(t, "a replay", consume(t, cells[1], topic, "replay"), []string{"leased", "old", "new"})
@@ -137,7 +137,7 @@ func testBatch(t *testing.T, cells []*celltest.Cell, topic string) {
 				continue
 			}
 			equal(t, "error", r.Err, nil)
-			equal(t, "size of the message with that ID", get(cells[2].Story(t.Context(), topic, r.ID, false)).must(t).Bytes, int64(len(batch[i].Body)))
+			equal(t, "size of the message with that ID", get(cells[2].Timeline(t.Context(), topic, r.ID, false)).must(t).Bytes, int64(len(batch[i].Body)))
 		}
 	}
 	n := stored(t, cells[0], topic)

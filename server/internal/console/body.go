@@ -25,7 +25,7 @@ func (c *Console) serveBody(call *server.Call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	q := proto.Query{Kind: proto.QueryStory, Topic: call.Param("topic"), ID: id.Original()}
+	q := proto.Query{Kind: proto.QueryTimeline, Topic: call.Param("topic"), ID: id.Original()}
 	a, err := c.topics.StaleQuery(q)
 	if err != nil && c.node.Ready() == nil { // this node may not have applied a new message yet
 		a, err = c.topics.Query(call.Context(), q)
@@ -33,14 +33,14 @@ func (c *Console) serveBody(call *server.Call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if a.Story == nil || a.Story.State == proto.StateReplaced {
+	if a.Timeline == nil || a.Timeline.State == proto.StateReplaced {
 		return nil, errs.Of(errs.MessageNotFound)
 	}
-	body := a.Story.Message.Body
-	if a.Story.Message.Large != nil {
-		if body, err = c.topics.LoadPart(call.Context(), &a.Story.Message, 0); err != nil {
+	body := a.Timeline.Message.Body
+	if a.Timeline.Message.Large != nil {
+		if body, err = c.topics.LoadPart(call.Context(), &a.Timeline.Message, 0); err != nil {
 			return nil, err
 		}
 	}
-	return bodyResponse{Body: append([]byte{}, body[:min(len(body), bodyBytesMax)]...), Bytes: a.Story.Bytes}, nil
+	return bodyResponse{Body: append([]byte{}, body[:min(len(body), bodyBytesMax)]...), Bytes: a.Timeline.Bytes}, nil
 }

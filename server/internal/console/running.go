@@ -77,12 +77,12 @@ func (c *Console) appendRunning(found []runningMessage, topic string, g *proto.G
 
 // leaseOf describes a message's lease, unless that has ended.
 func (c *Console) leaseOf(topic, group string, id proto.MessageID) (m runningMessage, ok bool) {
-	a, err := c.topics.StaleQuery(proto.Query{Kind: proto.QueryStory, Topic: topic, ID: id.Original()})
+	a, err := c.topics.StaleQuery(proto.Query{Kind: proto.QueryTimeline, Topic: topic, ID: id.Original()})
 	secret := c.topics.Secret()
-	if err != nil || a.Story == nil || secret == nil {
+	if err != nil || a.Timeline == nil || secret == nil {
 		return m, false
 	}
-	for _, g := range a.Story.Groups {
+	for _, g := range a.Timeline.Groups {
 		if g.Group != group || g.State != proto.StateLeased {
 			continue
 		}

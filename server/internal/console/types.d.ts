@@ -273,7 +273,7 @@ interface MessagePage<T> {
   searched?: number;
 }
 
-interface GroupStory {
+interface GroupTimeline {
   group: string;
   groupPath?: string;
   state: string;
@@ -289,7 +289,7 @@ interface GroupStory {
   firstError?: string;
 }
 
-interface Story {
+interface Timeline {
   messageId: string;
   topic: string;
   state: string;
@@ -305,7 +305,7 @@ interface Story {
   headers?: Record<string, string>;
   bytes: number;
   crc32c: string;
-  groups: GroupStory[];
+  groups: GroupTimeline[];
 }
 
 interface Remainder {

@@ -27,8 +27,8 @@ func BenchmarkSearch(b *testing.B) {
 	}
 }
 
-// BenchmarkCensus measures one count of 10,000 queues of BullMQ, each with three waiting jobs.
-func BenchmarkCensus(b *testing.B) {
+// BenchmarkCount measures one count of 10,000 queues of BullMQ, each with three waiting jobs.
+func BenchmarkCount(b *testing.B) {
 	const queues = 10_000
 	r := newRig(b)
 	r.inParallel(queues, func(i int) {

@@ -8,14 +8,14 @@ import (
 
 // A listHistory dates the jobs of a list that is pushed on the left, and whose elements have no time.
 //
-// Each census remembers the newest jobs. The next finds how far they have moved, which is the number of pushes since.
-// If the list is longer than the number of pushes since some census, one of its jobs is at least as old as that census.
-// Pushes during a census are counted twice, which only lowers the age.
+// Each count remembers the newest jobs. The next finds how far they have moved, which is the number of pushes since.
+// If the list is longer than the number of pushes since some count, one of its jobs is at least as old as that count.
+// A push during a count is seen twice, which only lowers the age.
 type listHistory struct {
 	length int64
 	// newest has the fingerprints of the leftmost elements.
 	newest []uint64
-	// samples are earlier censuses that some job still predates, oldest first.
+	// samples are earlier counts that some job still predates, oldest first.
 	samples []sample
 }
 

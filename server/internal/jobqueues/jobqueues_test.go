@@ -63,7 +63,7 @@ func (r *rig) script(lines string) {
 	}
 }
 
-// noon is the time of a test's census. In milliseconds, 1799999940000 is a minute earlier.
+// noon is the time of a test's count. In milliseconds, 1799999940000 is a minute earlier.
 var noon = time.Unix(1_800_000_000, 0)
 
 // lines searches and counts at a time, and returns a line for each queue: waiting, running, delayed and failed jobs, and the oldest's age.
@@ -393,7 +393,7 @@ func TestOnlyScrapesWithoutQueuesRestLonger(t *testing.T) {
 	}
 }
 
-func TestSlowCensusDelaysNoRequestThatHasARecentOne(t *testing.T) {
+func TestSlowCountDelaysNoRequestThatHasARecentOne(t *testing.T) {
 	r := newRig(t)
 	r.script(sidekiqQueue)
 	first, err := r.current(t.Context(), byClient, nil)
@@ -409,10 +409,10 @@ func TestSlowCensusDelaysNoRequestThatHasARecentOne(t *testing.T) {
 		t.Errorf("got %v, %v", c, err)
 	}
 	r.mu.Lock()
-	r.due = time.Now().Add(-censusOverdueMax)
+	r.due = time.Now().Add(-countOverdueMax)
 	r.mu.Unlock()
 	if _, impatient := r.recount(); impatient != nil {
-		t.Error("an old census would be served")
+		t.Error("an old count would be served")
 	}
 }
 

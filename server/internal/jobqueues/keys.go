@@ -26,7 +26,7 @@ type keys struct {
 	tooMany bool
 	// celeryDelayed caches readCeleryDelayed by key prefix.
 	celeryDelayed map[string]byQueue
-	// histories are those of the lists that this census has read, and lastHistories those of the one before.
+	// histories are those of the lists that this count has read, and lastHistories those of the one before.
 	histories, lastHistories map[string]listHistory
 }
 

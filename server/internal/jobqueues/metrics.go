@@ -56,7 +56,7 @@ func (m *Monitor) Describe(out chan<- *prometheus.Desc) {
 	out <- partialDesc
 }
 
-// scrapeWaitMax keeps a slow census from failing the scrape of all the node's metrics. `tercet doctor` waits 3 s for one.
+// scrapeWaitMax keeps a slow count from failing the scrape of all the node's metrics. `tercet doctor` waits 3 s for one.
 const scrapeWaitMax = 2 * time.Second
 
 // Collect implements prometheus.Collector, with the sums per framework. A node that is not ready exports none, because the jobs in its
@@ -100,11 +100,11 @@ func (m *Monitor) serveMetrics(c *server.Call) (int, any, error) {
 	}
 	registry := prometheus.NewRegistry()
 	if m.search.Node.Ready() == nil {
-		census, err := m.current(c.Context(), byScrape, s.names)
+		counts, err := m.current(c.Context(), byScrape, s.names)
 		if err != nil {
 			return 0, nil, err
 		}
-		registry.MustRegister(queueCollector(s.of(census)))
+		registry.MustRegister(queueCollector(s.of(counts)))
 	}
 	return http.StatusOK, promhttp.HandlerFor(registry, promhttp.HandlerOpts{}), nil
 }

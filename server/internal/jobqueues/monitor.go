@@ -17,12 +17,12 @@ import (
 )
 
 const (
-	// A census is reused for censusRestFactor times as long as it took, and at least for censusRestMin.
-	censusRestFactor = 20
-	censusRestMin    = time.Second
-	// When the next has run for censusPatience, requests get the last, unless that was due censusOverdueMax ago.
-	censusPatience   = 500 * time.Millisecond
-	censusOverdueMax = time.Minute
+	// A count is reused for countRestFactor times as long as it took, and at least for countRestMin.
+	countRestFactor = 20
+	countRestMin    = time.Second
+	// When the next has run for countPatience, requests get the last, unless that was due countOverdueMax ago.
+	countPatience   = 500 * time.Millisecond
+	countOverdueMax = time.Minute
 )
 
 // Options configure a Monitor. Node is required.
@@ -38,16 +38,16 @@ type Monitor struct {
 	stop   context.CancelFunc
 
 	mu   sync.Mutex
-	last *census
+	last *queueCounts
 	due  time.Time
-	// counted is closed at the end of the census in progress, which started at began. It is nil if there is none.
+	// counted is closed at the end of the count in progress, which started at began. It is nil if there is none.
 	counted  chan struct{}
 	began    time.Time
 	counting sync.WaitGroup
 
-	// firstSeen has the time of the first census that saw each undated job. Only the census in progress uses it.
+	// firstSeen has the time of the first count that saw each undated job. Only the count in progress uses it.
 	firstSeen map[sighting]time.Time
-	// histories, likewise, has the keys.histories of the last census.
+	// histories, likewise, has the keys.histories of the last count.
 	histories [kv.Databases]map[string]listHistory
 }
 
@@ -56,8 +56,8 @@ type sighting struct {
 	fingerprint uint64
 }
 
-// A census is the result of counting all known queues once. It is immutable.
-type census struct {
+// queueCounts is the result of counting all known queues once. It is immutable.
+type queueCounts struct {
 	at time.Time
 	// queues are in the order of byUrgency.
 	queues []wire.JobQueue
@@ -82,8 +82,8 @@ func (m *Monitor) Close() {
 	m.counting.Wait()
 }
 
-// current returns a recent census. It looks up the named queues directly, in case the search has not found them yet.
-func (m *Monitor) current(ctx context.Context, by requester, names []string) (*census, error) {
+// current returns a recent count. It looks up the named queues directly, in case the search has not found them yet.
+func (m *Monitor) current(ctx context.Context, by requester, names []string) (*queueCounts, error) {
 	m.search.refresh(ctx, by)
 	if len(names) > 0 && m.search.guess(func(f *framework) (roots []string) {
 		for _, name := range names {
@@ -109,7 +109,7 @@ func (m *Monitor) current(ctx context.Context, by requester, names []string) (*c
 	return m.last, nil
 }
 
-// expire makes the last census unusable, after waiting for one in progress.
+// expire makes the last count unusable, after waiting for one in progress.
 func (m *Monitor) expire(ctx context.Context) error {
 	m.mu.Lock()
 	counted := m.counted
@@ -121,7 +121,7 @@ func (m *Monitor) expire(ctx context.Context) error {
 	return err
 }
 
-// recount starts a census if one is due. counted is nil if none is in progress, and impatient if the last one cannot stand in for it.
+// recount starts a count if one is due. counted is nil if none is in progress, and impatient if the last one cannot stand in for it.
 func (m *Monitor) recount() (counted <-chan struct{}, impatient <-chan time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -134,11 +134,11 @@ func (m *Monitor) recount() (counted <-chan struct{}, impatient <-chan time.Time
 			m.mu.Lock()
 			defer m.mu.Unlock()
 			close(m.counted)
-			m.last, m.counted, m.due = c, nil, time.Now().Add(max(censusRestFactor*time.Since(m.began), censusRestMin))
+			m.last, m.counted, m.due = c, nil, time.Now().Add(max(countRestFactor*time.Since(m.began), countRestMin))
 		})
 	}
-	if m.counted != nil && overdue < censusOverdueMax {
-		impatient = time.After(time.Until(m.began.Add(censusPatience)))
+	if m.counted != nil && overdue < countOverdueMax {
+		impatient = time.After(time.Until(m.began.Add(countPatience)))
 	}
 	return m.counted, impatient
 }
@@ -156,9 +156,9 @@ func await(ctx context.Context, counted <-chan struct{}, impatient <-chan time.T
 }
 
 // count reads the queues at all sites.
-func (m *Monitor) count(now time.Time) *census {
+func (m *Monitor) count(now time.Time) *queueCounts {
 	sites, complete := m.search.found()
-	c := &census{at: now, partial: !complete}
+	c := &queueCounts{at: now, partial: !complete}
 	var databases [kv.Databases]keys
 	for db := range databases {
 		databases[db] = keys{Options: m.search.Options, db: uint8(db), now: now,

@@ -75,7 +75,7 @@ func namesNeedAdmin() error {
 		WithHint("name each queue instead, as in ?queue=bull:mail&queue=celery")
 }
 
-func (s *selection) of(c *census) (queues []wire.JobQueue) {
+func (s *selection) of(c *queueCounts) (queues []wire.JobQueue) {
 	for _, q := range c.queues {
 		if (len(s.names) == 0 || slices.Contains(s.names, q.Name)) && (s.pattern == "" || glob.Match(s.pattern, q.Name)) &&
 			(s.dbs == nil || slices.Contains(s.dbs, q.DB)) {
@@ -106,12 +106,12 @@ func (m *Monitor) serveList(c *server.Call) (int, any, error) {
 			return 0, nil, err
 		}
 	}
-	census, err := m.current(c.Context(), byClient, s.names)
+	counts, err := m.current(c.Context(), byClient, s.names)
 	if err != nil {
 		return 0, nil, err
 	}
-	queues := s.of(census)
-	out := wire.JobQueues{CountedAt: census.at.UTC(), Stale: notReady != nil, Partial: census.partial, NamesHidden: s.hidesNames,
+	queues := s.of(counts)
+	out := wire.JobQueues{CountedAt: counts.at.UTC(), Stale: notReady != nil, Partial: counts.partial, NamesHidden: s.hidesNames,
 		Total: len(queues), Queues: append([]wire.JobQueue{}, queues[:min(len(queues), limit)]...)}
 	for _, q := range queues {
 		t := &out.Totals
@@ -124,9 +124,9 @@ func (m *Monitor) serveList(c *server.Call) (int, any, error) {
 	}
 	unknown := func(name string) bool {
 		onUpstream := func(db int) bool { return m.search.OnUpstream != nil && m.search.OnUpstream(db, name) }
-		return missing(name) && (census.partial || s.dbs == nil && onUpstream(0) || slices.ContainsFunc(s.dbs, onUpstream))
+		return missing(name) && (counts.partial || s.dbs == nil && onUpstream(0) || slices.ContainsFunc(s.dbs, onUpstream))
 	}
-	if (!census.partial || len(s.names) > 0) && !slices.ContainsFunc(s.names, unknown) {
+	if (!counts.partial || len(s.names) > 0) && !slices.ContainsFunc(s.names, unknown) {
 		out.Depth = depthOf(queues)
 	}
 	if s.hidesNames {

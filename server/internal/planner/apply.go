@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/census"
+	"tercet.dev/tercet/engine/proto/inventory"
 	"tercet.dev/tercet/server/internal/application"
 	"tercet.dev/tercet/server/wire"
 )
@@ -21,9 +21,9 @@ type Reader interface {
 	Group(topic, group, deployment string) *proto.GroupInfo
 	Left(topic, group, deployment string) wire.DrainGroup
 	// Overlap returns one page of an proto.QueryOverlap, and the start of the next or 0.
-	Overlap(topic, group, deployment string, o census.Overlap, from uint64) (count, next uint64)
+	Overlap(topic, group, deployment string, o inventory.Overlap, from uint64) (count, next uint64)
 	// Unfinished returns the groups in which each deployment may have work.
-	Unfinished(deployments []string) map[string][]census.Group
+	Unfinished(deployments []string) map[string][]inventory.Group
 	// Failures counts the reads that have failed. No error may rest on the empty result of one.
 	Failures() int
 }
@@ -36,7 +36,7 @@ type change struct {
 	// listed has the manifest's subscriptions.
 	listed []*Subscription
 	// unfinished has the work of the application's pruned deployments.
-	unfinished map[string][]census.Group
+	unfinished map[string][]inventory.Group
 	// knowsSchedules is false if the stored schedules could not be read.
 	knowsSchedules bool
 }
@@ -88,7 +88,7 @@ func (c *change) subscriptionsAfter(record *application.Record) (subs []*Subscri
 	for _, d := range record.Deployments {
 		for _, route := range slices.Sorted(maps.Keys(d.Routes)) {
 			s := byKey[key{route, d.ID}]
-			hasWork := slices.ContainsFunc(c.unfinished[d.ID], func(g census.Group) bool { return route.Takes(g.Topic, g.Name) })
+			hasWork := slices.ContainsFunc(c.unfinished[d.ID], func(g inventory.Group) bool { return route.Takes(g.Topic, g.Name) })
 			if d.PrunedAt == 0 || s == nil && !hasWork {
 				continue
 			}

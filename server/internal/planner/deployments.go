@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"tercet.dev/tercet/engine/proto/census"
+	"tercet.dev/tercet/engine/proto/inventory"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/server/wire"
 )
@@ -232,7 +232,7 @@ func (r *Routing) Reruns(topic, group, deployment string, parked, thorough bool,
 			continue
 		}
 		var t tally
-		t.count(read, topic, group, deployment, census.Overlap{Other: other, Parked: parked}, thorough)
+		t.count(read, topic, group, deployment, inventory.Overlap{Other: other, Parked: parked}, thorough)
 		if t.n > 0 {
 			f := groupFinding(wire.FindingRepeat, deployment, wire.DrainGroup{Topic: topic, ConsumerGroup: group})
 			f.Message = fmt.Sprintf("group %s can run %s again, after group %s", label(group), t.describe(noun), label(other))

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"tercet.dev/tercet/engine/proto/census"
+	"tercet.dev/tercet/engine/proto/inventory"
 	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/server/internal/application"
@@ -26,7 +26,7 @@ type tally struct {
 }
 
 // count adds a topic. Unless it is thorough, it reads a single page.
-func (t *tally) count(read Reader, topic, group, deployment string, o census.Overlap, thorough bool) {
+func (t *tally) count(read Reader, topic, group, deployment string, o inventory.Overlap, thorough bool) {
 	for page, from := 1, uint64(0); ; page++ {
 		n, next := read.Overlap(topic, group, deployment, o, from)
 		t.n, from = t.n+n, next
@@ -111,7 +111,7 @@ func (c *change) countRepeats(s *Subscription, topic string, byGroup map[string]
 			byGroup[other] = new(repeat)
 		}
 		r := byGroup[other]
-		o := census.Overlap{Other: other, FromEnd: s.Start == "end"}
+		o := inventory.Overlap{Other: other, FromEnd: s.Start == "end"}
 		for _, t := range c.after.on(topic) {
 			switch {
 			case t.ConsumerGroup == s.ConsumerGroup && s.DeploymentID == "" && t.DeploymentID != "":

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"tercet.dev/tercet/engine/proto/census"
+	"tercet.dev/tercet/engine/proto/inventory"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -38,7 +38,7 @@ func (c *change) skipped() (findings []wire.Finding) {
 // with an imaginary group that handles everything.
 func (c *change) countStored(s *Subscription, topic string) tally {
 	var all, delayed tally
-	everything := census.Overlap{Other: s.ConsumerGroup, Continuing: []string{""}}
+	everything := inventory.Overlap{Other: s.ConsumerGroup, Continuing: []string{""}}
 	all.count(c.read, topic, s.ConsumerGroup, s.DeploymentID, everything, true)
 	failures := c.read.Failures()
 	everything.FromEnd = true

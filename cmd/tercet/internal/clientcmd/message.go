@@ -81,17 +81,17 @@ The exit code is 4 if they differ or a node does not respond.`, `
 			tercet message show ID -o json | jq -r .body | base64 -d`, cobra.RangeArgs(1, 2), func(f *pflag.FlagSet) {
 			f.BoolVar(&verify, "verify", false, "read the message from every zone and compare")
 		}, func(ctx context.Context, cl *api.Client, args []string) error {
-			var s wire.Story
+			var s wire.Timeline
 			var err error
 			if len(args) == 1 {
 				s, err = cl.FindMessage(ctx, args[0], verify)
 			} else {
-				s, err = cl.Story(ctx, args[0], args[1], verify)
+				s, err = cl.Timeline(ctx, args[0], args[1], verify)
 			}
 			if err != nil {
 				return err
 			}
-			if err := a.Print(s, func(w io.Writer) error { return printStory(w, &s) }); err != nil {
+			if err := a.Print(s, func(w io.Writer) error { return printTimeline(w, &s) }); err != nil {
 				return err
 			}
 			if s.Verified != nil && !*s.Verified {
@@ -163,7 +163,7 @@ func excerpt(body []byte, most int) string {
 	return text
 }
 
-func printStory(w io.Writer, s *wire.Story) error {
+func printTimeline(w io.Writer, s *wire.Timeline) error {
 	rows := [][]string{{"message", s.MessageID}, {"topic", printable(s.Topic)}}
 	add := func(name, value string) {
 		if value != "" {

@@ -11,7 +11,7 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/census"
+	"tercet.dev/tercet/engine/proto/inventory"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/internal/limits"
@@ -118,7 +118,7 @@ func (c *keyCancellation) findGroups(ctx context.Context, only string) error {
 			return err
 		}
 		for _, g := range page.Groups {
-			if g.Name != census.UnroutedGroup {
+			if g.Name != inventory.UnroutedGroup {
 				c.Groups = append(c.Groups, groupCancelled{Group: g.Name})
 			}
 		}

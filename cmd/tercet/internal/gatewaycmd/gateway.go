@@ -96,8 +96,8 @@ func (o *gatewayOptions) registerUpstream(f *pflag.FlagSet) {
 	f.StringVar(&o.requireDurability, "require-durability", "memory", "refuse to start below this `level`: memory, replicas=N, fsync=N or multi-az-log")
 }
 
-func (o *gatewayOptions) worth() (gateway.Worth, gateway.Level, error) {
-	w := gateway.Worth{Replicas: o.waitReplicas, Fsync: o.waitFsync, MultiAZLog: o.multiAZLog, Timeout: o.waitTimeout,
+func (o *gatewayOptions) durability() (gateway.Durability, gateway.Level, error) {
+	w := gateway.Durability{Replicas: o.waitReplicas, Fsync: o.waitFsync, MultiAZLog: o.multiAZLog, Timeout: o.waitTimeout,
 		AnyReplica: !o.waitReplicasFlag.Changed && !o.waitFsync && !o.multiAZLog, AllowEviction: o.allowEviction}
 	if o.waitReplicas < 0 {
 		return w, gateway.Level{}, cli.Usage(errors.New("--wait-replicas is negative"))
@@ -163,7 +163,7 @@ func (a *app) gateway(ctx context.Context, o *gatewayOptions) error {
 	if err := daemon.CheckAddress(o.http, o.security.Authenticated(), o.insecure); err != nil {
 		return cli.Usage(fmt.Errorf("--http: %w", err))
 	}
-	worth, level, err := o.worth()
+	durability, level, err := o.durability()
 	if err != nil {
 		return err
 	}
@@ -193,7 +193,7 @@ func (a *app) gateway(ctx context.Context, o *gatewayOptions) error {
 	}
 	defer secured.Close()
 	g, err := gateway.Open(ctx, gateway.Options{
-		Target: target, Worth: worth, Reading: reading, Require: level, Consumer: o.consumer, MaxDeliveries: o.maxDeliveries, Park: o.park,
+		Target: target, Durability: durability, Reading: reading, Require: level, Consumer: o.consumer, MaxDeliveries: o.maxDeliveries, Park: o.park,
 		Version: a.Version, Patience: upstreamPatience, Logger: log, Registerer: registry,
 	})
 	if err != nil {
@@ -303,7 +303,7 @@ scratch keys, which it then deletes. The exit code is 4 if a step fails.`,
 		Annotations: map[string]string{cli.AnnotationNode: "all"},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			addr := a.upstreamAddress(cmp.Or(strings.Join(args, ""), o.upstream))
-			worth, level, err := o.worth()
+			durability, level, err := o.durability()
 			if err != nil {
 				return err
 			}
@@ -317,7 +317,7 @@ scratch keys, which it then deletes. The exit code is 4 if a step fails.`,
 			}
 			ctx, cancel := context.WithTimeout(cmd.Context(), 20*time.Second)
 			defer cancel()
-			r, err := gateway.Probe(ctx, target, worth, reading)
+			r, err := gateway.Probe(ctx, target, durability, reading)
 			if err != nil {
 				return cli.WithExit(cli.ExitUnavailable, err)
 			}
@@ -329,7 +329,7 @@ scratch keys, which it then deletes. The exit code is 4 if a step fails.`,
 				Readers: r.Readers, Problems: append([]string{}, r.Problems...), Remarks: append([]string{}, r.Remarks...),
 			}
 			if rehearse && refusal == nil {
-				refusal = a.rehearse(cmd.Context(), gateway.Options{Target: target, Worth: worth}, &p)
+				refusal = a.rehearse(cmd.Context(), gateway.Options{Target: target, Durability: durability}, &p)
 			}
 			if err := a.Print(p, p.text); err != nil {
 				return err
@@ -371,9 +371,9 @@ func (p probed) text(w io.Writer) error {
 	if p.AppendOnly {
 		file += ", synced " + orUnknown(p.Fsync)
 	}
-	worth := p.Durability
+	durability := p.Durability
 	if len(p.Problems) > 0 {
-		worth += ", once the problems below are fixed"
+		durability += ", once the problems below are fixed"
 	}
 	rights := "all required commands are allowed"
 	if len(p.Refused) > 0 {
@@ -389,7 +389,7 @@ func (p probed) text(w io.Writer) error {
 		{"TLS", yes(p.TLS)},
 		{"user", orUnknown(p.User) + ", " + rights},
 		{"round trip", (time.Duration(p.LatencyMicros) * time.Microsecond).String()},
-		{"publish durability", worth},
+		{"publish durability", durability},
 	}
 	for _, r := range p.Readers {
 		what := "does not respond"

@@ -101,7 +101,7 @@ func DetailText(code errs.Code, text string) string {
 			text = "Elements are too large to be stored"
 		}
 		return "ERR " + text
-	case errs.OutcomeUnknown, errs.IntakeClosed, errs.Internal:
+	case errs.OutcomeUnknown, errs.SessionClosed, errs.Internal:
 		return ErrUnknownOutcome
 	}
 	return "ERR " + text

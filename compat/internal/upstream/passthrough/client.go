@@ -121,7 +121,7 @@ func (p proxied) Refuse(text string)                 { p.c.refuseInMulti(text) }
 func (p proxied) PassOn()                            { p.c.conn.PassOn() }
 func (p proxied) Settle() bool                       { return p.c.settle() }
 func (p proxied) Close()                             { p.Kill("upstream") }
-func (p proxied) Place(after []byte) proxy.Reply     { return p.Queue.Reserve(after) }
+func (p proxied) NextReply(after []byte) proxy.Reply { return p.Queue.Reserve(after) }
 func (p proxied) Reserve(held *int64, n int64) error { return p.c.conn.Memory.Reserve(held, n) }
 func (p proxied) Release(held *int64)                { p.c.conn.Memory.Release(held) }
 

@@ -31,7 +31,7 @@ func (c *Client) sendTo(u *session, args [][]byte, replies int, after []byte) {
 	}
 	switch {
 	case replies > 0:
-		w = &pendingReply{s: c.conn.Place(after)}
+		w = &pendingReply{s: c.conn.NextReply(after)}
 		if u.addr != "" {
 			w.sent = &sentCommand{raw: raw.B, replies: 1}
 		} else if s := selectionOf(args); s != nil {
@@ -93,7 +93,7 @@ func (c *Client) Exec(t *Transaction, after []byte) {
 	u.prepare()
 	sent := &sentCommand{raw: t.raw.B, replies: t.commands + 2, watched: watched != nil, v3: c.conn.V3(), selects: t.selects}
 	c.p.Passed(t.commands)
-	c.deliver(u, nil, sent.raw, &pendingReply{s: c.conn.Place(after), sent: sent})
+	c.deliver(u, nil, sent.raw, &pendingReply{s: c.conn.NextReply(after), sent: sent})
 }
 
 // waitChannel is the channel for Wait's dummy PUBLISH.
@@ -112,7 +112,7 @@ func (c *Client) Wait(args [][]byte) {
 	var raw resp.Buffer
 	appendCommand(&raw, [][]byte{[]byte("PUBLISH"), []byte(waitChannel), nil})
 	appendCommand(&raw, args)
-	c.deliver(u, nil, raw.B, &pendingReply{s: c.conn.Place(nil), sent: &sentCommand{raw: raw.B, replies: 2, strict: true}})
+	c.deliver(u, nil, raw.B, &pendingReply{s: c.conn.NextReply(nil), sent: &sentCommand{raw: raw.B, replies: 2, strict: true}})
 }
 
 // Watch forwards WATCH and waits for the reply, because Exec must know which session holds the watch.
@@ -134,7 +134,7 @@ func (c *Client) Watch(args [][]byte, slot int) {
 	var raw resp.Buffer
 	appendCommand(&raw, args)
 	sent := &sentCommand{raw: raw.B, replies: 1, at: u}
-	c.deliver(u, nil, raw.B, &pendingReply{s: c.conn.Place(nil), sent: sent})
+	c.deliver(u, nil, raw.B, &pendingReply{s: c.conn.NextReply(nil), sent: sent})
 	if c.conn.Settle() {
 		c.watch = sent.at
 	}
@@ -242,7 +242,7 @@ func (c *Client) sendMerged(f *merger, args [][]byte) {
 	if f.routes != nil {
 		commands = append(commands, []byte(clusterNodes))
 	}
-	f.s, f.left = c.conn.Place(nil), len(commands)*len(f.targets)
+	f.s, f.left = c.conn.NextReply(nil), len(commands)*len(f.targets)
 	f.replies = make([][]byte, f.left)
 	c.p.Passed(1)
 	for i, at := range f.targets {

@@ -58,13 +58,13 @@ type Pool struct {
 	asked  time.Time              // when the upstream was last asked for its shards
 }
 
-// Conn is a client connection as the proxy sees it. V3, Place, Respond, Refuse, PassOn and Settle are called only by the goroutine that
+// Conn is a client connection as the proxy sees it. V3, NextReply, Respond, Refuse, PassOn and Settle are called only by the goroutine that
 // reads the client's commands.
 type Conn interface {
 	// V3 reports whether the client speaks RESP3.
 	V3() bool
-	// Place reserves the next position in the reply queue. after is sent right after the reply.
-	Place(after []byte) Reply
+	// NextReply reserves the next position in the reply queue. after is sent right after the reply.
+	NextReply(after []byte) Reply
 	// Respond replies to the current command at once.
 	Respond(write func(w *resp.Buffer))
 	// Refuse replies with an error and makes an open transaction fail.

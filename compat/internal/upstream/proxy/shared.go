@@ -91,7 +91,7 @@ func (c *Client) Share(raw []byte) {
 		return
 	}
 	c.conn.PassOn()
-	r.slot, r.raw, r.count = c.conn.Place(nil), raw, 1
+	r.slot, r.raw, r.count = c.conn.NextReply(nil), raw, 1
 }
 
 // sendShared sends the client's batch of commands over the shared upstream connection.

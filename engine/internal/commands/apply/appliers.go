@@ -22,9 +22,9 @@ var Appliers [256]applier
 
 func init() {
 	Appliers = [256]applier{
-		proto.CmdInit:       proto.Decoded(applyInit),
-		proto.CmdOpenIntake: proto.Decoded(infallible(applyOpenIntake)),
-		proto.CmdTick:       func(*shard.Shard, proto.Reader, uint32, *proto.Result) error { return nil },
+		proto.CmdInit:        proto.Decoded(applyInit),
+		proto.CmdOpenSession: proto.Decoded(infallible(applyOpenSession)),
+		proto.CmdTick:        func(*shard.Shard, proto.Reader, uint32, *proto.Result) error { return nil },
 		proto.CmdPublish: func(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
 			return queue.Publish(sh, &r, end, res)
 		},

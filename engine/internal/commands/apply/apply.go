@@ -56,7 +56,7 @@ func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Re
 			break
 		}
 		if it.Opened {
-			in = sh.Sessions.ByID[it.Intake]
+			in = sh.Sessions.ByID[it.Session]
 			if in != nil {
 				in.LastActive = sh.Store.Stamp.Cluster
 				in.DropResultsBelow(it.Lowest)
@@ -64,13 +64,13 @@ func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Re
 		}
 		results = append(results, proto.Result{})
 		res := &results[len(results)-1]
-		if it.Intake != 0 {
+		if it.Session != 0 {
 			// Look the session up again: it may have been opened earlier in this same entry.
-			if in == nil || in.ID != it.Intake {
-				in = sh.Sessions.ByID[it.Intake]
+			if in == nil || in.ID != it.Session {
+				in = sh.Sessions.ByID[it.Session]
 			}
 			if in == nil || it.Number < in.Lowest {
-				res.Code = errs.IntakeClosed
+				res.Code = errs.SessionClosed
 				continue
 			}
 			if o := in.Find(it.Number); o != nil {
@@ -84,7 +84,7 @@ func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Re
 			}
 		}
 		at := uint32(len(entry) - len(r.Rest) - len(it.Command))
-		sh.Store.Session, sh.Store.Origin = it.Intake, origin.Command{Session: uint64(it.Intake), Number: it.Number}
+		sh.Store.Session, sh.Store.Origin = it.Session, origin.Command{Session: uint64(it.Session), Number: it.Number}
 		if it.Tagged {
 			err = taggedCommand(sh, &it.Tag, it.Command, at, res)
 		} else {
@@ -94,7 +94,7 @@ func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Re
 		if err != nil {
 			return results, err
 		}
-		if it.Intake != 0 && !res.Parked {
+		if it.Session != 0 && !res.Parked {
 			in.Record(it.Number, res)
 		}
 		sh.Groups.Pager.Trim()
@@ -159,7 +159,7 @@ func applyInit(sh *shard.Shard, c *proto.Init, res *proto.Result) error {
 	case sh.Store.ClusterID == "":
 		sh.Store.ClusterID, sh.Store.Secret = c.ClusterID, slices.Clone(c.Secret)
 		sh.SetLevel(c.Level)
-	case c.Refound:
+	case c.ForceNew:
 		sh.Store.ClusterID = c.ClusterID
 		if len(c.Secret) > 0 {
 			sh.Store.Secret = slices.Clone(c.Secret)
@@ -174,11 +174,11 @@ func applyInit(sh *shard.Shard, c *proto.Init, res *proto.Result) error {
 // the next multiple of 2^24, which keeps new message IDs distinct from lost ones.
 func skipCounters(gs *group.Set) {
 	gs.Store.Incarnations += store.RecoverySkip
-	gs.Store.IntakeCount += store.RecoverySkip
+	gs.Store.SessionCount += store.RecoverySkip
 	gs.SkipEpochs()
 }
 
-func applyOpenIntake(sh *shard.Shard, c *proto.OpenIntake, res *proto.Result) {
+func applyOpenSession(sh *shard.Shard, c *proto.OpenSession, res *proto.Result) {
 	if c.Node == "" {
 		res.Code = errs.BadRequest
 		return
@@ -190,18 +190,18 @@ func applyOpenIntake(sh *shard.Shard, c *proto.OpenIntake, res *proto.Result) {
 		}
 		if in.Nonce == c.Nonce {
 			in.LastActive = sh.Store.Stamp.Cluster
-			res.Intake, res.Repeat = id, true
+			res.Session, res.Repeat = id, true
 			continue
 		}
 		sh.CloseSession(id)
 	}
-	if res.Intake != 0 {
+	if res.Session != 0 {
 		return
 	}
-	sh.Store.IntakeCount++
-	id := proto.IntakeID(sh.Store.IntakeCount)
+	sh.Store.SessionCount++
+	id := proto.SessionID(sh.Store.SessionCount)
 	sh.Sessions.ByID[id] = &session.Session{ID: id, Node: c.Node, Nonce: c.Nonce, LastActive: sh.Store.Stamp.Cluster}
-	res.Intake = id
+	res.Session = id
 }
 
 func applyShrink(sh *shard.Shard, c *proto.Shrink, res *proto.Result) {

@@ -32,8 +32,8 @@ func CheckInvariants(sh *shard.Shard) {
 		}
 	}
 	for id, in := range sh.Sessions.ByID {
-		assert(in.ID == id && uint64(id) <= sh.Store.IntakeCount && in.Lowest <= in.High && in.High-in.Lowest <= limits.IntakeOpenMax, "I10", id)
-		assert(sh.Store.Stamp.Cluster-in.LastActive <= sh.Advance+limits.IntakeSilenceMax.Milliseconds(), "I10", id)
+		assert(in.ID == id && uint64(id) <= sh.Store.SessionCount && in.Lowest <= in.High && in.High-in.Lowest <= limits.SessionOpenMax, "I10", id)
+		assert(sh.Store.Stamp.Cluster-in.LastActive <= sh.Advance+limits.SessionSilenceMax.Milliseconds(), "I10", id)
 	}
 	assert(slices.IsSorted(sh.Store.InSync.Nodes), "I11", sh.Store.InSync)
 	for _, n := range sh.Store.InSync.Nodes {

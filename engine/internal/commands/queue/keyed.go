@@ -34,7 +34,7 @@ func queryKeyed(sh *shard.Shard, g *group.Group, q *proto.Query, pause keyed.Pau
 	case proto.QueryNewestUndelivered:
 		a, _, err = queries[proto.QueryGroupLimit](sh, q)
 		if err == nil && a.Refusal == nil && !g.Paused() {
-			a.Story, err = keyed.Newest(sh.Groups, g, dep, q.Now, pause)
+			a.Timeline, err = keyed.Newest(sh.Groups, g, dep, q.Now, pause)
 		}
 	default:
 		return Query(sh, q)

@@ -8,20 +8,20 @@ import (
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/storage/block"
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/census"
+	"tercet.dev/tercet/engine/proto/inventory"
 )
 
-// overlapRequest counts a census.Overlap among proto.BrowseScanMax messages from an offset on.
+// overlapRequest counts an inventory.Overlap among proto.BrowseScanMax messages from an offset on.
 type overlapRequest struct {
 	target
-	census.Overlap
+	inventory.Overlap
 	from uint64
 }
 
 type overlapPage struct{ count, next uint64 }
 
 func (p overlapPage) answer() (proto.Answer, []uint64) {
-	return proto.Answer{Census: &census.Page{Overlap: p.count}, Next: p.next}, nil
+	return proto.Answer{Inventory: &inventory.Page{Overlap: p.count}, Next: p.next}, nil
 }
 
 func (r overlapRequest) run(sh *shard.Shard, now int64) (p overlapPage, err error) {

@@ -71,7 +71,7 @@ func OpenUpload(sh *shard.Shard, c *proto.UploadOpen, res *proto.Result) error {
 	}
 	count := 0
 	for _, u := range sh.Uploads.ByID {
-		if in := sh.Sessions.ByID[u.Intake]; in == nil && node == "" || in != nil && in.Node == node {
+		if in := sh.Sessions.ByID[u.Session]; in == nil && node == "" || in != nil && in.Node == node {
 			count++
 		}
 	}
@@ -98,7 +98,7 @@ func OpenUpload(sh *shard.Shard, c *proto.UploadOpen, res *proto.Result) error {
 		return err
 	}
 	sh.Store.Incarnations++
-	u := &upload.Upload{ID: sh.Store.Incarnations, Topic: t.Inc, Intake: sh.Store.Session, Deadline: sh.Store.Stamp.Cluster + limits.UploadIdleMax.Milliseconds(), Dirty: true}
+	u := &upload.Upload{ID: sh.Store.Incarnations, Topic: t.Inc, Session: sh.Store.Session, Deadline: sh.Store.Stamp.Cluster + limits.UploadIdleMax.Milliseconds(), Dirty: true}
 	sh.Uploads.ByID[u.ID] = u
 	res.Upload = u.ID
 	sh.Store.DirtyBytes.Add(64)

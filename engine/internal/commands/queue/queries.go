@@ -45,11 +45,11 @@ var queries = map[proto.QueryKind]handler{
 	}),
 	proto.QuerySeal: handle(func(q *proto.Query) sealRequest { return sealRequest{q.Topic, q.Group, orZero(q.Seal)} }),
 
-	proto.QueryDeployments:     handle(func(q *proto.Query) censusRequest { return censusRequest(orZero(q.Census)) }),
+	proto.QueryDeployments:     handle(func(q *proto.Query) inventoryRequest { return inventoryRequest(orZero(q.Inventory)) }),
 	proto.QueryAbandonedGroups: handle(func(q *proto.Query) overriddenRequest { return overriddenRequest{q.From, limitOf(q), true} }),
 	proto.QueryBacklogs:        handle(func(q *proto.Query) groupsRequest { return groupsRequest{q.Topic, q.After, limitOf(q), true} }),
 	proto.QueryOverlap: handle(func(q *proto.Query) overlapRequest {
-		return overlapRequest{targetOf(q), orZero(orZero(q.Census).Overlap), q.From}
+		return overlapRequest{targetOf(q), orZero(orZero(q.Inventory).Overlap), q.From}
 	}),
 
 	proto.QueryAnnouncing: handle(func(q *proto.Query) announcingRequest { return announcingRequest{q.From, limitOf(q)} }),
@@ -62,11 +62,11 @@ var queries = map[proto.QueryKind]handler{
 	proto.QueryParked: handle(func(q *proto.Query) deadLettersRequest {
 		return deadLettersRequest{targetOf(q), &q.Parked, q.From, limitOf(q)}
 	}),
-	proto.QueryDelayed: handle(func(q *proto.Query) delayedRequest { return delayedRequest{q.Topic, q.After, &q.Filter, limitOf(q)} }),
-	proto.QueryMessage: handle(func(q *proto.Query) messageRequest { return messageRequest{targetOf(q), q.ID} }),
-	proto.QueryStory:   handle(func(q *proto.Query) timelineRequest { return timelineRequest{q.Topic, q.ID} }),
-	proto.QueryLocate:  handle(func(q *proto.Query) locateRequest { return locateRequest{q.ID, q.From} }),
-	proto.QueryVerify:  handle(func(q *proto.Query) timelineRequest { return timelineRequest{q.Topic, q.ID} }),
+	proto.QueryDelayed:  handle(func(q *proto.Query) delayedRequest { return delayedRequest{q.Topic, q.After, &q.Filter, limitOf(q)} }),
+	proto.QueryMessage:  handle(func(q *proto.Query) messageRequest { return messageRequest{targetOf(q), q.ID} }),
+	proto.QueryTimeline: handle(func(q *proto.Query) timelineRequest { return timelineRequest{q.Topic, q.ID} }),
+	proto.QueryLocate:   handle(func(q *proto.Query) locateRequest { return locateRequest{q.ID, q.From} }),
+	proto.QueryVerify:   handle(func(q *proto.Query) timelineRequest { return timelineRequest{q.Topic, q.ID} }),
 
 	proto.QueryDelayedOf:         handle(func(q *proto.Query) delayedCountRequest { return delayedCountRequest{targetOf(q), q.From} }),
 	proto.QueryGrant:             handle(func(q *proto.Query) leaseRequest { return leaseRequest{targetOf(q), q.From, q.Max} }),
@@ -147,12 +147,12 @@ func FinishAnswer(a *proto.Answer, q *proto.Query) {
 			}
 		}
 		a.Parked, a.Messages = a.Parked[:n], nil
-	case a.Story != nil:
+	case a.Timeline != nil:
 		if len(a.Messages) == 1 && !a.Messages[0].Gone {
 			m := a.Messages[0]
-			a.Story.Message, a.Story.Bytes, a.Story.CRC = m, int64(len(m.Body)), crc32.Checksum(m.Body, proto.Castagnoli)
+			a.Timeline.Message, a.Timeline.Bytes, a.Timeline.CRC = m, int64(len(m.Body)), crc32.Checksum(m.Body, proto.Castagnoli)
 			if m.Large != nil {
-				a.Story.Bytes, a.Story.CRC = m.Large.Bytes, m.Large.CRC
+				a.Timeline.Bytes, a.Timeline.CRC = m.Large.Bytes, m.Large.CRC
 			}
 		}
 		a.Messages = nil

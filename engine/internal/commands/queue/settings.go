@@ -6,7 +6,7 @@ import (
 	"tercet.dev/tercet/engine/internal/groups/keyed"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/census"
+	"tercet.dev/tercet/engine/proto/inventory"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 )
@@ -84,7 +84,7 @@ func DeleteGroup(sh *shard.Shard, c *proto.GroupDelete, res *proto.Result) {
 
 // SetGroup applies a GroupSet command, which creates a group, moves its cursor or changes its settings. A seek keeps the dead letters.
 func SetGroup(sh *shard.Shard, c *proto.GroupSet, res *proto.Result) error {
-	if sh.Store.Level >= feature.Level7 && *c == (proto.GroupSet{Topic: c.Topic, Group: census.UnroutedGroup, Create: true}) {
+	if sh.Store.Level >= feature.Level7 && *c == (proto.GroupSet{Topic: c.Topic, Group: inventory.UnroutedGroup, Create: true}) {
 		res.Code = sh.Groups.CreateUnrouted(c.Topic) // each cell has its own, so a seal does not matter
 		return nil
 	}

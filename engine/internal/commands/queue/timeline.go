@@ -24,11 +24,11 @@ type leaseRequest struct {
 type leaseResult struct {
 	epoch     uint64 // 0 unless the delivery can be settled
 	exhausted bool   // the lease is live, and the message was delivered more than maxDeliveries times since its last redrive
-	times     *proto.Story
+	times     *proto.Timeline
 }
 
 func (l leaseResult) answer() (proto.Answer, []uint64) {
-	return proto.Answer{Next: l.epoch, More: l.exhausted, Story: l.times}, nil
+	return proto.Answer{Next: l.epoch, More: l.exhausted, Timeline: l.times}, nil
 }
 
 func (r leaseRequest) run(sh *shard.Shard, now int64) (res leaseResult, _ error) {
@@ -43,9 +43,9 @@ func (r leaseRequest) run(sh *shard.Shard, now int64) (res leaseResult, _ error)
 		return res, nil
 	}
 	if v, there := g.View(r.offset, l, now); there && v.AwaitsResult() {
-		parked := proto.GroupStory{Group: g.Name, State: proto.StateParked, Count: v.Count(),
+		parked := proto.GroupTimeline{Group: g.Name, State: proto.StateParked, Count: v.Count(),
 			LeasedAt: sh.Store.WallAt(v.DeliveredAt()), LeasedUntil: sh.Store.WallAt(now)}
-		return leaseResult{epoch: v.Epoch(), times: &proto.Story{VisibleAt: parked.LeasedUntil, Groups: []proto.GroupStory{parked}}}, nil
+		return leaseResult{epoch: v.Epoch(), times: &proto.Timeline{VisibleAt: parked.LeasedUntil, Groups: []proto.GroupTimeline{parked}}}, nil
 	}
 	if l.State() == group.Leased {
 		if l.Deadline() > now {
@@ -55,7 +55,7 @@ func (r leaseRequest) run(sh *shard.Shard, now int64) (res leaseResult, _ error)
 		if l.Cancelled() {
 			state = proto.StateCancelled
 		}
-		res.times = &proto.Story{VisibleAt: sh.Store.WallAt(now), Groups: []proto.GroupStory{{Group: g.Name, State: state, Count: l.Count(),
+		res.times = &proto.Timeline{VisibleAt: sh.Store.WallAt(now), Groups: []proto.GroupTimeline{{Group: g.Name, State: state, Count: l.Count(),
 			LeasedAt: sh.Store.WallAt(l.DeliveredAt()), LeasedUntil: sh.Store.WallAt(l.Deadline())}}}
 	}
 	return res, nil
@@ -66,21 +66,21 @@ type timelineRequest struct {
 	id    proto.MessageID
 }
 
-type timeline struct {
-	message proto.Delivery
-	story   *proto.Story
+type timelineResult struct {
+	message  proto.Delivery
+	timeline *proto.Timeline
 }
 
-func (t timeline) answer() (proto.Answer, []uint64) {
-	if t.story != nil && t.story.State == proto.StateReplaced {
-		return proto.Answer{Story: t.story}, nil // it has no payload to load
+func (t timelineResult) answer() (proto.Answer, []uint64) {
+	if t.timeline != nil && t.timeline.State == proto.StateReplaced {
+		return proto.Answer{Timeline: t.timeline}, nil // it has no payload to load
 	}
-	return proto.Answer{Messages: []proto.Delivery{t.message}, Story: t.story}, nil
+	return proto.Answer{Messages: []proto.Delivery{t.message}, Timeline: t.timeline}, nil
 }
 
 // run returns a message's timeline. The caller loads the payload. An expired message is still found if a group has dead-lettered it with a
 // longer retention.
-func (r timelineRequest) run(sh *shard.Shard, now int64) (a timeline, _ error) {
+func (r timelineRequest) run(sh *shard.Shard, now int64) (a timelineResult, _ error) {
 	t, err := findTopic(sh, r.topic)
 	if err != nil {
 		return a, err
@@ -103,26 +103,26 @@ func (r timelineRequest) run(sh *shard.Shard, now int64) (a timeline, _ error) {
 	if b == nil {
 		d, due, ok, err := sh.Delays.DelayedMessage(t, id, now)
 		if err == nil && !ok {
-			a.story, err = sh.Delays.ReplacedStory(t, id, now)
+			a.timeline, err = sh.Delays.ReplacedTimeline(t, id, now)
 		}
-		if a.story != nil {
+		if a.timeline != nil {
 			return a, err
 		}
 		if err != nil || !ok {
 			return a, cmp.Or[error](err, errs.Of(errs.MessageNotFound))
 		}
 		a.message = d
-		a.story = &proto.Story{State: proto.StateDelayed, VisibleAt: sh.Store.WallAt(due)}
+		a.timeline = &proto.Timeline{State: proto.StateDelayed, VisibleAt: sh.Store.WallAt(due)}
 		for _, name := range order.SortedKeys(group.Of(t).ByName) {
-			a.story.Groups = append(a.story.Groups, proto.GroupStory{Group: name, State: proto.StateDelayed, NextAt: sh.Store.WallAt(due)})
+			a.timeline.Groups = append(a.timeline.Groups, proto.GroupTimeline{Group: name, State: proto.StateDelayed, NextAt: sh.Store.WallAt(due)})
 		}
 		return a, nil
 	}
 	a.message = sh.Groups.DeliveryAt(t, nil, b, i)
 	off = b.Base + uint64(i)
-	a.story = &proto.Story{State: proto.StateReady, VisibleAt: b.Wall}
+	a.timeline = &proto.Timeline{State: proto.StateReady, VisibleAt: b.Wall}
 	if copied && b.Refs != nil {
-		a.story.VisibleAt = 0 // a dead-letter copy does not record when it became visible
+		a.timeline.VisibleAt = 0 // a dead-letter copy does not record when it became visible
 	}
 	until := now
 	for _, name := range order.SortedKeys(group.Of(t).ByName) {
@@ -134,7 +134,7 @@ func (r timelineRequest) run(sh *shard.Shard, now int64) (a timeline, _ error) {
 		if l.Retained() && (over || l.State() != group.AckedAhead) {
 			until = max(until, l.Expiry())
 		}
-		s := proto.GroupStory{Group: name, State: state, Count: l.Count(), Error: g.LastError(off, &l), FirstError: g.FirstError(off, &l)}
+		s := proto.GroupTimeline{Group: name, State: state, Count: l.Count(), Error: g.LastError(off, &l), FirstError: g.FirstError(off, &l)}
 		if l.Count() > 0 {
 			s.LeasedAt = sh.Store.WallWhen(l.DeliveredAt())
 		}
@@ -165,9 +165,9 @@ func (r timelineRequest) run(sh *shard.Shard, now int64) (a timeline, _ error) {
 			}
 		case proto.StateAny, proto.StateDelayed:
 		}
-		a.story.Groups = append(a.story.Groups, s)
+		a.timeline.Groups = append(a.timeline.Groups, s)
 	}
-	if over && len(a.story.Groups) == 0 {
+	if over && len(a.timeline.Groups) == 0 {
 		return a, errs.Of(errs.MessageNotFound)
 	}
 	if until > now {
@@ -266,12 +266,12 @@ func (r messageRequest) run(sh *shard.Shard, now int64) (a messageResult, err er
 // Verify reads the message that Query found from this node's disk, and returns its size and checksum. A large message is read one part at a
 // time. The caller holds DBMu, but not the shard's lock.
 func Verify(sh *shard.Shard, q *proto.Query, a *proto.Answer) (proto.Answer, error) {
-	if a.Story.State == proto.StateReplaced {
+	if a.Timeline.State == proto.StateReplaced {
 		return proto.Answer{}, errs.Of(errs.MessageNotFound)
 	}
 	d := &a.Messages[0]
 	proto.SourceOf(d).Disk = true
-	s := &proto.Story{State: a.Story.State}
+	s := &proto.Timeline{State: a.Timeline.State}
 	err := sh.Topics.LoadStored(a.Messages)
 	if err == nil {
 		s.Bytes, s.CRC = int64(len(d.Body)), crc32.Checksum(d.Body, proto.Castagnoli)
@@ -286,5 +286,5 @@ func Verify(sh *shard.Shard, q *proto.Query, a *proto.Answer) (proto.Answer, err
 	if err != nil {
 		return proto.Answer{}, err
 	}
-	return proto.Answer{Story: s}, nil
+	return proto.Answer{Timeline: s}, nil
 }

@@ -17,12 +17,12 @@ type undeliveredRequest struct {
 
 type undeliveredResult struct {
 	refusal *proto.Result
-	newest  *proto.Story
+	newest  *proto.Timeline
 	groups  []proto.GroupInfo
 }
 
 func (u undeliveredResult) answer() (proto.Answer, []uint64) {
-	return proto.Answer{Refusal: u.refusal, Story: u.newest, Groups: u.groups}, nil
+	return proto.Answer{Refusal: u.refusal, Timeline: u.newest, Groups: u.groups}, nil
 }
 
 func (r undeliveredRequest) run(sh *shard.Shard, now int64) (a undeliveredResult, _ error) {
@@ -42,8 +42,8 @@ func (r undeliveredRequest) run(sh *shard.Shard, now int64) (a undeliveredResult
 
 // newestUndelivered finds the last message that the group has never received and could receive now. The log can only be
 // searched forwards, so it bisects the offsets.
-func newestUndelivered(gs *group.Set, g *group.Group, dep uint64, now int64) (*proto.Story, error) {
-	var newest *proto.Story
+func newestUndelivered(gs *group.Set, g *group.Group, dep uint64, now int64) (*proto.Timeline, error) {
+	var newest *proto.Timeline
 	for low, high, from := uint64(0), g.Topic.Next(), uint64(0); low < high; from = low + (high-low)/2 {
 		search := backlog.NewSearch(gs, g, peekSkipsMax/8, now)
 		b, i, err := search.Next(dep, from, high)
@@ -54,7 +54,7 @@ func newestUndelivered(gs *group.Set, g *group.Group, dep uint64, now int64) (*p
 			high = from
 			continue
 		}
-		newest = &proto.Story{Message: gs.DeliveryAt(g.Topic, g, b, i), State: proto.StateReady}
+		newest = &proto.Timeline{Message: gs.DeliveryAt(g.Topic, g, b, i), State: proto.StateReady}
 		low = b.Base + uint64(i) + 1
 	}
 	return newest, nil

@@ -11,7 +11,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/storage/block"
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/census"
+	"tercet.dev/tercet/engine/proto/inventory"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -67,7 +67,7 @@ func (gs *Set) updateParking(g *Group, old *retryPolicies) {
 	})
 	p.former = p.former[max(len(p.former)-formerMax, 0):]
 	// The messages of a topic without a real group are counted as lost.
-	parks := g.Parks() && (len(after) > 0 || gs.Store.Level >= feature.Level10 && g.Name != census.UnroutedGroup)
+	parks := g.Parks() && (len(after) > 0 || gs.Store.Level >= feature.Level10 && g.Name != inventory.UnroutedGroup)
 	if len(p.former) == 0 && !parks {
 		p = nil
 	}

@@ -25,7 +25,7 @@ type foreigner struct {
 type roster struct {
 	// standings is derived from the override, and is nil if that has no roster. It omits the deployments
 	// that a subscription covers.
-	standings map[uint64]settings.Standing
+	standings map[uint64]settings.DeploymentStatus
 	foreign   map[uint64]*foreigner
 	// asked counts the foreigners that have been asked for.
 	asked int
@@ -33,7 +33,7 @@ type roster struct {
 	unswept uint64
 }
 
-func standingsOf(layers *proto.SettingsLayers) map[uint64]settings.Standing {
+func standingsOf(layers *proto.SettingsLayers) map[uint64]settings.DeploymentStatus {
 	if layers == nil {
 		return nil
 	}
@@ -41,11 +41,11 @@ func standingsOf(layers *proto.SettingsLayers) map[uint64]settings.Standing {
 	if r == nil {
 		return nil
 	}
-	standings, subscribed := map[uint64]settings.Standing{}, subscribedDeployments(&layers.Override)
+	standings, subscribed := map[uint64]settings.DeploymentStatus{}, subscribedDeployments(&layers.Override)
 	if slices.Contains(subscribed, 0) || len(layers.Own.ExcludeDeployments)+len(layers.Override.ExcludeDeployments) > 0 {
 		return standings // some consumer takes all the rest
 	}
-	for name, s := range r.Standings {
+	for name, s := range r.Statuses {
 		standings[proto.Deployment(name)] = s
 	}
 	for _, dep := range subscribed {

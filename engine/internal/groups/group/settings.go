@@ -48,7 +48,7 @@ func ValidOverride(level uint32, s *proto.GroupSettings) bool {
 	if level >= feature.Level6 {
 		s = new(settings.WithRetiring(*s, false))
 	}
-	if r := settings.RosterOf(s); level >= feature.Level7 && r != nil && len(r.Standings) <= limits.DeploymentsPerGroupMax {
+	if r := settings.RosterOf(s); level >= feature.Level7 && r != nil && len(r.Statuses) <= limits.DeploymentsPerGroupMax {
 		s = new(settings.WithRoster(*s, nil))
 	}
 	subscribers, ok := settings.Subscribers(s)

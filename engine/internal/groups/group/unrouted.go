@@ -7,14 +7,14 @@ import (
 	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/storage/store"
-	"tercet.dev/tercet/engine/proto/census"
+	"tercet.dev/tercet/engine/proto/inventory"
 	"tercet.dev/tercet/internal/errs"
 )
 
-// Unrouted returns a topic's census.UnroutedGroup, or nil. A group of that name is an ordinary one once it
+// Unrouted returns a topic's inventory.UnroutedGroup, or nil. A group of that name is an ordinary one once it
 // has had a consumer or a subscription.
 func (gs *Set) Unrouted(t *topic.Topic) *Group {
-	g := Of(t).ByName[census.UnroutedGroup]
+	g := Of(t).ByName[inventory.UnroutedGroup]
 	if g == nil || gs.Store.Level < feature.Level7 || len(Of(t).ByName) > 1 || g.Delivered() > 0 || g.valkey || g.Override != (OverrideState{}) {
 		return nil
 	}
@@ -28,20 +28,20 @@ func (gs *Set) replaceUnrouted(t *topic.Topic) {
 	}
 }
 
-// CreateUnrouted gives census.UnroutedGroup to a topic, unless that has a group by now.
+// CreateUnrouted gives inventory.UnroutedGroup to a topic, unless that has a group by now.
 func (gs *Set) CreateUnrouted(name string) errs.Code {
 	t := gs.Topics.ByName[name]
 	switch {
 	case t == nil:
 		return errs.TopicNotFound
-	case len(Of(t).ByName) > 0 && Of(t).ByName[census.UnroutedGroup] == nil:
+	case len(Of(t).ByName) > 0 && Of(t).ByName[inventory.UnroutedGroup] == nil:
 		return errs.GroupNotFound
 	}
-	_, code := gs.Ensure(t, []byte(census.UnroutedGroup), false)
+	_, code := gs.Ensure(t, []byte(inventory.UnroutedGroup), false)
 	return code
 }
 
-// From feature level 10, a topic without a group gets census.UnroutedGroup just before the first of its messages expires, so
+// From feature level 10, a topic without a group gets inventory.UnroutedGroup just before the first of its messages expires, so
 // that their loss is counted. A Valkey stream needs no group.
 
 func (gs *Set) awaitsGroup(t *topic.Topic) bool {
@@ -105,7 +105,7 @@ func (gs *Set) countUnclaimed(upTo int64) {
 		b, _, err := gs.Topics.FirstLive(t, nil, 0, gs.Store.Stamp.Cluster, false)
 		store.MustRead(err)
 		if b != nil && gs.awaitsGroup(t) {
-			gs.Ensure(t, []byte(census.UnroutedGroup), false)
+			gs.Ensure(t, []byte(inventory.UnroutedGroup), false)
 		}
 	}
 }

@@ -14,18 +14,20 @@ type candidate struct {
 
 type candidateID struct {
 	dep uint64
-	place
+	position
 }
 
-// A place orders either undelivered messages, whose due is 0, or retries.
-type place struct {
+// A position orders either undelivered messages, whose due is 0, or retries.
+type position struct {
 	due     spill.Time
 	message queuedMessage
 }
 
-var nowhere = place{message: none}
+var nowhere = position{message: none}
 
-func (p place) before(o place) bool { return p.due < o.due || p.due == o.due && p.message < o.message }
+func (p position) before(o position) bool {
+	return p.due < o.due || p.due == o.due && p.message < o.message
+}
 
 type candidateOf struct {
 	key      uint64
@@ -43,7 +45,7 @@ func (c *candidate) rank(g *group.Group) group.Rank {
 type candidateSet struct {
 	all spill.Tree[candidateID, candidateOf]
 	// firsts has the deployment of each candidate that is its deployment's first. It is empty while all are of dep.
-	firsts spill.Tree[place, uint64]
+	firsts spill.Tree[position, uint64]
 	dep    uint64
 	// front caches the result of firstOf, which every delivery needs, while hasFront is set.
 	front    candidate
@@ -68,10 +70,10 @@ func (s *candidateSet) add(c candidate) {
 		s.listFirst(s.dep)
 	}
 	if s.mixed() {
-		if old, had := s.firstOf(c.dep); !had || c.before(old.place) {
-			s.firsts.Put(c.place, c.dep)
+		if old, had := s.firstOf(c.dep); !had || c.before(old.position) {
+			s.firsts.Put(c.position, c.dep)
 			if had {
-				s.firsts.Delete(old.place)
+				s.firsts.Delete(old.position)
 			}
 		}
 	}
@@ -100,14 +102,14 @@ func (s *candidateSet) remove(id candidateID) {
 	if _, had := s.all.Delete(id); !had || !s.mixed() {
 		return
 	}
-	if _, first := s.firsts.Delete(id.place); first {
+	if _, first := s.firsts.Delete(id.position); first {
 		s.listFirst(id.dep)
 	}
 }
 
 func (s *candidateSet) listFirst(dep uint64) {
 	if c, ok := s.firstOf(dep); ok {
-		s.firsts.Put(c.place, dep)
+		s.firsts.Put(c.position, dep)
 	}
 }
 
@@ -148,8 +150,8 @@ func (s *candidateSet) first(g *group.Group, scope uint64) (c candidate, ok bool
 func (s *candidateSet) last(g *group.Group, scope uint64) (c candidate, found bool) {
 	left := group.SkipsMax
 	s.deployments(g, scope, func(dep uint64) bool {
-		id, of, ok := s.all.Before(candidateID{dep, place{order.Endless, none}})
-		if ok && id.dep == dep && (!found || c.before(id.place)) {
+		id, of, ok := s.all.Before(candidateID{dep, position{order.Endless, none}})
+		if ok && id.dep == dep && (!found || c.before(id.position)) {
 			c, found = candidate{id, of}, true
 		}
 		left--

@@ -78,7 +78,7 @@ type entry struct {
 }
 
 func (e *entry) candidate() candidate {
-	return candidate{candidateID{e.dep, place{message: e.message}}, candidateOf{e.key, e.appended}}
+	return candidate{candidateID{e.dep, position{message: e.message}}, candidateOf{e.key, e.appended}}
 }
 
 type sortedPosting struct {

@@ -23,7 +23,7 @@ type queueState struct {
 	expiry int64
 	// listedHead and listedRetry are the queue's candidates in its generation. next and expiry hold only in that generation.
 	listedHead  queuedMessage
-	listedRetry place
+	listedRetry position
 	generation  uint32
 	// redeliveries counts the leases that follow a failed delivery, and waiting the retries.
 	leases, redeliveries, waiting int32
@@ -94,7 +94,7 @@ func (x *Index) activate(key uint64) {
 			continue
 		}
 		s.queues(key, func(p posting) bool {
-			s.candidates.remove(candidateID{p.dep, place{message: p.message}})
+			s.candidates.remove(candidateID{p.dep, position{message: p.message}})
 			q := k.queue(p.dep)
 			q.head = min(q.head, p.message)
 			return true
@@ -145,7 +145,7 @@ func (x *Index) flush() {
 
 func (q *queueState) empty() bool { return q.head == none && q.leases == 0 && q.waiting == 0 }
 
-// firstRetry returns the place in the delivery order of a per-key queue's first retry.
+// firstRetry returns the position in the delivery order of a per-key queue's first retry.
 func (x *Index) firstRetry(q *keyQueue) group.Rank {
 	if q.waiting == 0 {
 		return group.NoMessage

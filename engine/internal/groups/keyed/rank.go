@@ -6,7 +6,7 @@ import (
 	"tercet.dev/tercet/engine/internal/storage/spill"
 )
 
-// rankID is a queue's place in the delivery order of a scope.
+// rankID is a queue's position in the delivery order of a scope.
 type rankID struct {
 	scope     uint64
 	at        spill.Time
@@ -81,12 +81,12 @@ func (x *Index) oldest(queues []keyQueue) (only *keyQueue) {
 	lowest, expiry := uint64(order.Endless), int64(order.Never)
 	for n := range queues {
 		x.notePrecedence(queues[n].dep)
-		place := x.firstRetry(&queues[n]).Off
-		if place != order.Endless && x.g.Stranded(queues[n].dep) {
-			place += x.g.Topic.Next()
+		position := x.firstRetry(&queues[n]).Off
+		if position != order.Endless && x.g.Stranded(queues[n].dep) {
+			position += x.g.Topic.Next()
 		}
-		if place < lowest {
-			only, lowest = &queues[n], place
+		if position < lowest {
+			only, lowest = &queues[n], position
 		}
 	}
 	if lowest < x.g.Topic.Next() {
@@ -99,12 +99,12 @@ func (x *Index) oldest(queues []keyQueue) (only *keyQueue) {
 		if b == nil {
 			continue
 		}
-		place := b.Base + uint64(i)
+		position := b.Base + uint64(i)
 		if x.g.Yields(q.dep) {
-			place += 2 * x.g.Topic.Next()
+			position += 2 * x.g.Topic.Next()
 		}
-		if place < lowest {
-			only, lowest, expiry = q, place, b.Expiry(i)
+		if position < lowest {
+			only, lowest, expiry = q, position, b.Expiry(i)
 		}
 	}
 	if only != stranded {

@@ -60,7 +60,7 @@ func (x *Index) shrinkEarlier() {
 func (x *Index) adopt(q *keyQueue) {
 	if i := slices.IndexFunc(x.earlier, func(gen *generation) bool { return gen.number == q.generation }); i >= 0 {
 		gen := x.earlier[i]
-		gen.heads.remove(candidateID{q.dep, place{message: q.listedHead}})
+		gen.heads.remove(candidateID{q.dep, position{message: q.listedHead}})
 		gen.retries.remove(candidateID{q.dep, q.listedRetry})
 		if gen.len() == 0 {
 			x.earlier = slices.Delete(x.earlier, i, i+1)
@@ -77,10 +77,10 @@ func (x *Index) listHead(q *keyQueue) {
 		return
 	}
 	if q.listedHead != none {
-		x.generation.heads.remove(candidateID{q.dep, place{message: q.listedHead}})
+		x.generation.heads.remove(candidateID{q.dep, position{message: q.listedHead}})
 	}
 	if b, _ := x.firstQueued(q); b != nil {
-		x.generation.heads.add(candidate{candidateID{q.dep, place{message: q.head}}, candidateOf{q.key, b.Cluster}})
+		x.generation.heads.add(candidate{candidateID{q.dep, position{message: q.head}}, candidateOf{q.key, b.Cluster}})
 	}
 	q.listedHead = q.head
 }
@@ -90,7 +90,7 @@ func (x *Index) listRetry(q *keyQueue) {
 	earliest := nowhere
 	if q.waiting > 0 {
 		id, _, _ := x.dueRetries.Ceiling(dueRetry{queueID: q.queueID})
-		earliest = place{id.due, firstAt(id.off)}
+		earliest = position{id.due, firstAt(id.off)}
 	}
 	if earliest == q.listedRetry {
 		return
@@ -104,7 +104,7 @@ func (x *Index) listRetry(q *keyQueue) {
 	q.listedRetry = earliest
 }
 
-// precedence is a deployment's place within an ordered key.
+// precedence is a deployment's position within an ordered key.
 type precedence struct{ stranded, yields bool }
 
 // precedencesMax bounds Index.precedences. Once that is full, every change counts.

@@ -73,14 +73,14 @@ func bucketOf(class uint64, expiry int64) Bucket {
 func (b Bucket) Over(now int64) bool { return (b.Epoch+1)*width(b.Class) <= uint64(now) }
 
 // AppendRow encodes the idempotency keys at the given indexes as one merge operand, which Pebble appends to the stored row.
-func AppendRow(b []byte, bucket Bucket, keys []Entry, places []uint32) []byte {
+func AppendRow(b []byte, bucket Bucket, keys []Entry, indexes []uint32) []byte {
 	version := byte(rowVersion)
-	if slices.ContainsFunc(places, func(i uint32) bool { return keys[i].Ref.StreamID != [2]uint64{} }) {
+	if slices.ContainsFunc(indexes, func(i uint32) bool { return keys[i].Ref.StreamID != [2]uint64{} }) {
 		version = rowVersionWithIDs
 	}
 	b = append(b, version)
-	b = binary.AppendUvarint(b, uint64(len(places)))
-	for _, i := range places {
+	b = binary.AppendUvarint(b, uint64(len(indexes)))
+	for _, i := range indexes {
 		k := &keys[i]
 		b = binary.LittleEndian.AppendUint64(b, k.Hash.Hi)
 		b = binary.LittleEndian.AppendUint64(b, k.Hash.Lo)

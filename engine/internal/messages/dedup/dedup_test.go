@@ -38,9 +38,9 @@ func TestKeyTable(t *testing.T) {
 				t.Fatalf("round %d: %v leads to %v, want %v", round, h, got, ref)
 			}
 		}
-		for b, places := range table.Rows(500) {
+		for b, indexes := range table.Rows(500) {
 			last := uint64(0)
-			for _, i := range places {
+			for _, i := range indexes {
 				k := &table.Keys[i]
 				if k.Ref.Expiry <= 500 || bucketOf(uint64(k.Ref.Class), k.Ref.Expiry) != b || k.Hash.Row() < last {
 					t.Fatalf("bucket %v has %+v behind row %d", b, k, last)

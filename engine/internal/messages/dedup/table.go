@@ -76,9 +76,9 @@ func (t *Table) Rows(now int64) map[Bucket][]uint32 {
 			out[b] = append(out[b], uint32(i))
 		}
 	}
-	for b, places := range out {
+	for b, indexes := range out {
 		var next [1 << rowBits]uint32 // counting sort: the next output position of each row
-		for _, i := range places {
+		for _, i := range indexes {
 			next[t.Keys[i].Hash.Row()]++
 		}
 		at := uint32(0)
@@ -86,8 +86,8 @@ func (t *Table) Rows(now int64) map[Bucket][]uint32 {
 			next[row] = at
 			at += n
 		}
-		sorted := make([]uint32, len(places))
-		for _, i := range places {
+		sorted := make([]uint32, len(indexes))
+		for _, i := range indexes {
 			n := &next[t.Keys[i].Hash.Row()]
 			sorted[*n] = i
 			*n++

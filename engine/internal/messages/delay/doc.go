@@ -3,7 +3,7 @@
 // A log entry's delayed messages are stored ("staged") in Pebble: their records by topic and Raft index (store.RowStaged), their metadata
 // (RowStagedIndex), and one index row per due time (RowDue). A replicated cursor over the due-time index records which messages have become
 // deliverable ("matured"). Before its commands are applied, each log entry makes a bounded number of due messages deliverable, in order of
-// due time, topic and Raft index. The topic gets a block that refers to them, and rows that map their IDs to offsets (RowPlace); payloads
+// due time, topic and Raft index. The topic gets a block that refers to them, and rows that map their IDs to offsets (RowDelayedOffsets); payloads
 // are not read or copied.
 //
 // Rescheduled messages are tracked in memory and checkpointed. A checkpoint removes from the rows any message that was cancelled, or

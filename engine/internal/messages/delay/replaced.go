@@ -66,20 +66,20 @@ func (dq *Set) scanReplaced(from, to []byte, now int64, visit func(r replacement
 	})
 }
 
-// ReplacedStory returns the timeline of a message that was replaced, or nil.
-func (dq *Set) ReplacedStory(t *topic.Topic, id proto.MessageID, now int64) (story *proto.Story, err error) {
+// ReplacedTimeline returns the timeline of a message that was replaced, or nil.
+func (dq *Set) ReplacedTimeline(t *topic.Topic, id proto.MessageID, now int64) (timeline *proto.Timeline, err error) {
 	if id.Kind != proto.KindDelayed || id.Shard != dq.Store.Config.Shard || id.Index > dq.Store.Index {
 		return nil, nil
 	}
 	from, to := dq.Store.Key(store.RowReplaced, t.Inc, id.Index), dq.Store.Key(store.RowReplaced, t.Inc, id.Index+1)
 	err = dq.scanReplaced(from, to, now, func(r replacement, by uint64, wall int64) error {
 		if r.old.Pos == id.Pos {
-			story = &proto.Story{Message: proto.Delivery{ID: id}, State: proto.StateReplaced, ReplacedAt: wall,
+			timeline = &proto.Timeline{Message: proto.Delivery{ID: id}, State: proto.StateReplaced, ReplacedAt: wall,
 				ReplacedBy: proto.MessageID{Shard: id.Shard, Index: by, Pos: r.byPos, Kind: proto.KindDelayed}}
 		}
 		return nil
 	})
-	return story, err
+	return timeline, err
 }
 
 // EachReplaced visits the canonical form of every live replacement, for FullHash.

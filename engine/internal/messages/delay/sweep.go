@@ -156,7 +156,7 @@ func (dq *Set) removeStaged(batch lsm.Batch, x topic.DelayedEntry, matured bool)
 	_ = batch.Delete(dq.Store.Key(store.RowStaged, x.Topic, x.Index), nil)
 	_ = batch.Delete(dq.Store.Key(store.RowStagedIndex, x.Topic, x.Index), nil)
 	if matured { // only messages that became due have offset rows; avoid needless range deletions, which slow Pebble down
-		_ = batch.DeleteRange(dq.Store.Key(store.RowPlace, x.Topic, x.Index), dq.Store.Key(store.RowPlace, x.Topic, x.Index+1), nil)
+		_ = batch.DeleteRange(dq.Store.Key(store.RowDelayedOffsets, x.Topic, x.Index), dq.Store.Key(store.RowDelayedOffsets, x.Topic, x.Index+1), nil)
 	}
 }
 
@@ -166,8 +166,8 @@ func (dq *Set) KeepNeeded(gone *topic.GoneBlocks, s *store.State,
 	waits func(topic.DelayedEntry, []block.RefRun) bool) (err error) {
 	staged := dq.Store.Cursor(dq.Store.Key(store.RowStagedIndex), dq.Store.KeyEnd(store.RowStagedIndex))
 	defer staged.Close(&err)
-	places := dq.Store.Cursor(dq.Store.Key(store.RowPlace), dq.Store.KeyEnd(store.RowPlace))
-	defer places.Close(&err)
+	offsets := dq.Store.Cursor(dq.Store.Key(store.RowDelayedOffsets), dq.Store.KeyEnd(store.RowDelayedOffsets))
+	defer offsets.Close(&err)
 	order := slices.SortedFunc(maps.Keys(gone.Delayed), func(a, b topic.DelayedEntry) int {
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Index, b.Index))
 	})
@@ -175,7 +175,7 @@ func (dq *Set) KeepNeeded(gone *topic.GoneBlocks, s *store.State,
 		runs, err := runsAt(&staged, store.RowStagedIndex, x.Index, dq.Store.Key(store.RowStagedIndex, x.Topic, x.Index))
 		needed := waits(x, runs)
 		if err == nil && !needed {
-			needed, err = dq.stagedReferenced(&places, x, gone, s)
+			needed, err = dq.stagedReferenced(&offsets, x, gone, s)
 		}
 		if err != nil {
 			return err
@@ -220,16 +220,16 @@ func (dq *Set) Waits(x topic.DelayedEntry, runs []block.RefRun, s *store.State) 
 }
 
 // stagedReferenced reports whether any delayed message published by log entry x is referenced by a block that this checkpoint keeps.
-func (dq *Set) stagedReferenced(places *store.Cursor, x topic.DelayedEntry, gone *topic.GoneBlocks, s *store.State) (_ bool, err error) {
-	of := dq.Store.Key(store.RowPlace, x.Topic, x.Index)
-	gone.Delayed[x] = places.SeekGE(of) && bytes.HasPrefix(places.Key(), of)
+func (dq *Set) stagedReferenced(offsets *store.Cursor, x topic.DelayedEntry, gone *topic.GoneBlocks, s *store.State) (_ bool, err error) {
+	of := dq.Store.Key(store.RowDelayedOffsets, x.Topic, x.Index)
+	gone.Delayed[x] = offsets.SeekGE(of) && bytes.HasPrefix(offsets.Key(), of)
 	if !gone.Delayed[x] {
-		return false, places.Err()
+		return false, offsets.Err()
 	}
 	blocks := dq.Store.Cursor(dq.Store.Key(store.RowBlock, x.Topic), dq.Store.Key(store.RowBlock, x.Topic+1))
 	defer blocks.Close(&err)
-	for ok := true; ok; ok = places.Next() && bytes.HasPrefix(places.Key(), of) {
-		index, off, _, err := topic.ParsePlace(places.Value())
+	for ok := true; ok; ok = offsets.Next() && bytes.HasPrefix(offsets.Key(), of) {
+		index, off, _, err := topic.ParseDelayedOffsets(offsets.Value())
 		if err != nil || index > s.Index {
 			return true, err
 		}
@@ -243,7 +243,7 @@ func (dq *Set) stagedReferenced(places *store.Cursor, x topic.DelayedEntry, gone
 			return true, err
 		}
 	}
-	return false, places.Err()
+	return false, offsets.Err()
 }
 
 // Compact compacts the rows of delayed payloads if most of their disk space is garbage. An idle Pebble would not, because the values

@@ -194,18 +194,18 @@ func (ik *Keys) SpillKeys() error {
 // putKeys merges keys into their rows. Pebble's merge operator joins the writes to a row when it reads or compacts.
 func (ik *Keys) putKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uint32) error {
 	var row []byte
-	for b, places := range rows {
-		for len(places) > 0 {
+	for b, indexes := range rows {
+		for len(indexes) > 0 {
 			batch := ik.Store.DB.NewBatch()
-			for n := 0; n < keyRowsPerBatch && len(places) > 0; n++ {
-				at := keys[places[0]].Hash.Row()
+			for n := 0; n < keyRowsPerBatch && len(indexes) > 0; n++ {
+				at := keys[indexes[0]].Hash.Row()
 				same := 1
-				for same < len(places) && keys[places[same]].Hash.Row() == at {
+				for same < len(indexes) && keys[indexes[same]].Hash.Row() == at {
 					same++
 				}
-				row = dedup.AppendRow(row[:0], b, keys, places[:same])
+				row = dedup.AppendRow(row[:0], b, keys, indexes[:same])
 				_ = batch.Merge(ik.Store.Key(store.RowKey, b.Class, b.Epoch, at), row, nil)
-				places = places[same:]
+				indexes = indexes[same:]
 			}
 			if err := errors.Join(batch.Commit(pebble.NoSync), batch.Close()); err != nil {
 				return fmt.Errorf("writing keys: %w", err)
@@ -216,15 +216,15 @@ func (ik *Keys) putKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uint32) erro
 }
 
 func (ik *Keys) filterKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uint32) {
-	for b, places := range rows {
+	for b, indexes := range rows {
 		f := ik.keyFilters[b]
 		if f == nil {
 			// Size the new Bloom filter from the key count of the previous expiry bucket, if there is one.
-			f = dedup.NewFilter(ik.Store.Spill, max(4*len(places), ik.keyFilters[dedup.Bucket{Class: b.Class, Epoch: b.Epoch - 1}].Count()))
+			f = dedup.NewFilter(ik.Store.Spill, max(4*len(indexes), ik.keyFilters[dedup.Bucket{Class: b.Class, Epoch: b.Epoch - 1}].Count()))
 			ik.keyFilters[b] = f
 		}
-		f.Expect(len(places))
-		for _, i := range places {
+		f.Expect(len(indexes))
+		for _, i := range indexes {
 			f.Add(keys[i].Hash)
 		}
 	}

@@ -83,7 +83,7 @@ func (ts *Set) AppendDue(appended func(*Topic, *block.Block)) error {
 			row = binary.AppendUvarint(row, ts.Store.Index)
 			row = binary.AppendUvarint(row, b.Base+uint64(r.From))
 			row = binary.AppendUvarint(row, uint64(r.Count))
-			ts.Store.Put(batch, row, store.RowPlace, t.Inc, r.Index, uint64(r.Pos))
+			ts.Store.Put(batch, row, store.RowDelayedOffsets, t.Inc, r.Index, uint64(r.Pos))
 		}
 		t.next += uint64(b.Count)
 		t.lastID = b.StreamOf(b.Count - 1)

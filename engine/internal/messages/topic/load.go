@@ -213,7 +213,7 @@ func PayloadHead(dst []byte, count uint32) []byte {
 }
 
 // Payload returns a block's payload, or nil if it has been deleted. at is its last known location. With disk set, all caches are bypassed.
-func (ts *Set) Payload(topic, base uint64, at pack.Place, disk bool) ([]byte, error) {
+func (ts *Set) Payload(topic, base uint64, at pack.Location, disk bool) ([]byte, error) {
 	if disk {
 		return ts.readPayload(topic, base, at, true)
 	}
@@ -221,14 +221,14 @@ func (ts *Set) Payload(topic, base uint64, at pack.Place, disk bool) ([]byte, er
 }
 
 // readPayload reads a block's payload from its file, bypassing the payload cache.
-func (ts *Set) readPayload(topic, base uint64, at pack.Place, disk bool) ([]byte, error) {
+func (ts *Set) readPayload(topic, base uint64, at pack.Location, disk bool) ([]byte, error) {
 	if at.Length == 0 {
 		return nil, nil
 	}
-	return ts.Store.ReadPack(integrity.PayloadID{Topic: topic, Base: base}, at, disk, func() (pack.Place, error) {
+	return ts.Store.ReadPack(integrity.PayloadID{Topic: topic, Base: base}, at, disk, func() (pack.Location, error) {
 		b, err := ts.storedHeader(topic, base)
 		if b == nil {
-			return pack.Place{}, err
+			return pack.Location{}, err
 		}
 		return b.At, nil
 	})

@@ -375,13 +375,13 @@ func (ts *Set) maturedOffset(t *Topic, id proto.MessageID) (off uint64, ok bool,
 		return 0, false, nil
 	}
 	defer ts.Store.RecoverCorruption(&err)
-	c := ts.Store.Cursor(ts.Store.Key(store.RowPlace, t.Inc, id.Index), ts.Store.Key(store.RowPlace, t.Inc, id.Index+1))
+	c := ts.Store.Cursor(ts.Store.Key(store.RowDelayedOffsets, t.Inc, id.Index), ts.Store.Key(store.RowDelayedOffsets, t.Inc, id.Index+1))
 	defer c.Close(&err)
 	// Scan backwards to the last row that is already applied. One log entry's delayed messages may become due in several later entries, and
 	// rows of entries that are not replayed yet may survive from before a crash.
-	for valid := c.SeekLT(ts.Store.Key(store.RowPlace, t.Inc, id.Index, uint64(id.Pos)+1)); valid; valid = c.Prev() {
+	for valid := c.SeekLT(ts.Store.Key(store.RowDelayedOffsets, t.Inc, id.Index, uint64(id.Pos)+1)); valid; valid = c.Prev() {
 		pos := c.Part(2)
-		index, base, count, err := ParsePlace(c.Value())
+		index, base, count, err := ParseDelayedOffsets(c.Value())
 		if err != nil {
 			return 0, false, err
 		}
@@ -392,10 +392,10 @@ func (ts *Set) maturedOffset(t *Topic, id proto.MessageID) (off uint64, ok bool,
 	return 0, false, nil
 }
 
-// ParsePlace decodes a store.RowPlace row: the index of the log entry in which delayed messages became deliverable, their first offset and
-// their count.
-func ParsePlace(row []byte) (index, base, count uint64, err error) {
-	r := store.ReadRow(store.RowPlace, row)
+// ParseDelayedOffsets decodes a store.RowDelayedOffsets row: the index of the log entry in which delayed messages
+// became deliverable, their first offset and their count.
+func ParseDelayedOffsets(row []byte) (index, base, count uint64, err error) {
+	r := store.ReadRow(store.RowDelayedOffsets, row)
 	index, base, count = r.Uvarint(), r.Uvarint(), r.Uvarint()
 	return index, base, count, r.Err()
 }

@@ -35,7 +35,7 @@ func (ts *Set) removePurged(batch lsm.Batch, t *Topic) (removed bool) {
 		return false
 	}
 	t.stagedFrom = t.firstIndex
-	for _, kind := range []byte{store.RowStaged, store.RowStagedIndex, store.RowPlace, store.RowReplaced, store.RowSettled} {
+	for _, kind := range []byte{store.RowStaged, store.RowStagedIndex, store.RowDelayedOffsets, store.RowReplaced, store.RowSettled} {
 		_ = batch.DeleteRange(ts.Store.Key(kind, t.Inc), ts.Store.Key(kind, t.Inc, t.firstIndex), nil)
 	}
 	return true

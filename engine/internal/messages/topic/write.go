@@ -179,22 +179,22 @@ const (
 
 // leaveInLog tries to leave the payload of the topic's block for this log entry in its WAL segment. It returns false if the payload must be
 // copied. entryBytes is the size of all the entry's payloads.
-func (ts *Set) leaveInLog(t *Topic, b *block.Block, entry []byte, entryBytes uint64) (at pack.Place, ok bool) {
+func (ts *Set) leaveInLog(t *Topic, b *block.Block, entry []byte, entryBytes uint64) (at pack.Location, ok bool) {
 	// Small payloads count together if they fill most of their entry, as with many topics.
 	size := b.Bytes
 	if entryBytes >= uint64(len(entry))/4*3 {
 		size = entryBytes
 	}
 	if !ts.Store.Packs.Leaves(size) || b.Own {
-		return pack.Place{}, false
+		return pack.Location{}, false
 	}
 	from, to := t.ranges[0].From, t.ranges[len(t.ranges)-1].To
 	if uint64(to-from) > inLogSpread*b.Bytes {
-		return pack.Place{}, false
+		return pack.Location{}, false
 	}
 	ts.Store.RowBuf = pack.AppendRanges(ts.Store.RowBuf[:0], t.ranges)
 	if uint64(len(ts.Store.RowBuf)) > b.Bytes/inLogTable {
-		return pack.Place{}, false
+		return pack.Location{}, false
 	}
 	return ts.Store.Packs.Link(ts.Store.Index, entry[from:to], from, string(PayloadHead(nil, b.Count)), string(ts.Store.RowBuf), b.LastExpiry)
 }

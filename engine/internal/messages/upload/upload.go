@@ -28,8 +28,8 @@ import (
 type Upload struct {
 	ID    uint64
 	Topic uint64
-	// Intake is the client session that opened the upload. Closing it aborts the upload.
-	Intake   proto.IntakeID
+	// Session is the client session that opened the upload. Closing it aborts the upload.
+	Session  proto.SessionID
 	Parts    uint32
 	Bytes    int64
 	CRC      uint32
@@ -189,7 +189,7 @@ func (us *Set) PutParts(batch lsm.Batch) error {
 }
 
 // putPart links to a part in the WAL if it can, and otherwise appends it to the payload file of parts.
-func (us *Set) putPart(p *Part) (at pack.Place, err error) {
+func (us *Set) putPart(p *Part) (at pack.Location, err error) {
 	head := binary.AppendUvarint(nil, uint64(p.Number))
 	if p.start > 0 && us.Store.Packs.Leaves(uint64(len(p.Data))) {
 		if at, ok := us.Store.Packs.Link(us.Store.Index, p.Data, p.start, string(head), "", order.Never); ok {
@@ -273,7 +273,7 @@ func (us *Set) LoadPart(l proto.Large, number uint32) (data []byte, err error) {
 
 // readPart reads a stored part, or returns nil if there is none. With disk it bypasses the caches.
 func (us *Set) readPart(topic, upload uint64, number uint32, disk bool) ([]byte, error) {
-	lookup := func() (at pack.Place, err error) {
+	lookup := func() (at pack.Location, err error) {
 		_, err = us.Store.Get(us.Store.Key(store.RowPart, topic, upload, uint64(number)), func(row []byte) (err error) {
 			_, at, err = ParsePart(row)
 			return err
@@ -296,23 +296,23 @@ func (us *Set) readPart(topic, upload uint64, number uint32, disk bool) ([]byte,
 }
 
 // AppendPart appends a part's row: the Raft index that added it and its location in a payload file.
-func AppendPart(b []byte, index uint64, at pack.Place) []byte {
+func AppendPart(b []byte, index uint64, at pack.Location) []byte {
 	b = append(b, store.RowVersion)
 	b = binary.AppendUvarint(b, index)
 	return at.Append(b)
 }
 
 // ParsePart decodes what AppendPart wrote.
-func ParsePart(row []byte) (index uint64, at pack.Place, err error) {
+func ParsePart(row []byte) (index uint64, at pack.Location, err error) {
 	r := store.ReadRow(store.RowPart, row)
 	index = r.Uvarint()
-	at = pack.ReadPlace(&r.Reader.Reader)
+	at = pack.ReadLocation(&r.Reader.Reader)
 	return index, at, r.Err()
 }
 
 func (u *Upload) appendRow(b []byte) []byte {
 	b = append(b, store.RowVersion, proto.Flags(u.ended))
-	for _, v := range []uint64{u.Topic, uint64(u.Intake), uint64(u.Parts), uint64(u.Bytes), uint64(u.CRC), uint64(u.Deadline)} {
+	for _, v := range []uint64{u.Topic, uint64(u.Session), uint64(u.Parts), uint64(u.Bytes), uint64(u.CRC), uint64(u.Deadline)} {
 		b = binary.AppendUvarint(b, v)
 	}
 	return b
@@ -320,7 +320,7 @@ func (u *Upload) appendRow(b []byte) []byte {
 
 func parseUpload(id uint64, row []byte) (*Upload, error) {
 	r := store.ReadRow(store.RowUpload, row)
-	u := &Upload{ID: id, ended: r.Flags(1) != 0, Topic: r.Uvarint(), Intake: proto.IntakeID(r.Uvarint()), Parts: uint32(r.UpTo(math.MaxUint32)),
+	u := &Upload{ID: id, ended: r.Flags(1) != 0, Topic: r.Uvarint(), Session: proto.SessionID(r.Uvarint()), Parts: uint32(r.UpTo(math.MaxUint32)),
 		Bytes: int64(r.UpTo(1 << 50)), CRC: uint32(r.UpTo(math.MaxUint32)), Deadline: int64(r.UpTo(1 << 61))}
 	return u, r.Err()
 }
@@ -425,12 +425,12 @@ func (us *Set) PartOf(topic, upload uint64, number uint32) (data []byte, err err
 }
 
 // AddPart adds the stored bytes of a large message's part to the expiry histogram l.
-func AddPart(l *pack.Lifetimes, at pack.Place) {
+func AddPart(l *pack.Lifetimes, at pack.Location) {
 	l.Add(0, order.Never, at.Overhead()+uint64(at.Length))
 }
 
 // EachPart visits the rows of all parts.
-func (us *Set) EachPart(visit func(key []byte, index uint64, at pack.Place) error) error {
+func (us *Set) EachPart(visit func(key []byte, index uint64, at pack.Location) error) error {
 	return us.Store.Scan(store.RowPart, func(key, row []byte) error {
 		index, at, err := ParsePart(row)
 		if err != nil {

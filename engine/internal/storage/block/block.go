@@ -43,7 +43,7 @@ type Block struct {
 	keys []proto.HashedKey
 
 	// At is the payload's location at the time the header was written or read. A block of formerly delayed messages has no payload.
-	At pack.Place
+	At pack.Location
 
 	// Data is the log entry while it is cached in memory, and Starts holds each record's offset in it. Own is set for a block created by
 	// COPY or by a large transaction, whose data is a separate buffer.
@@ -334,7 +334,7 @@ func (b *Block) Parse(topic, base uint64, row []byte) error {
 	if flags&blockKeys != 0 {
 		b.parseKeys(&r)
 	}
-	b.At = pack.ReadPlace(&r.Reader)
+	b.At = pack.ReadLocation(&r.Reader)
 	return r.Err()
 }
 

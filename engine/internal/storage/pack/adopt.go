@@ -10,7 +10,7 @@ const unlisted = math.MaxUint64
 
 // Adopt lists a file that was hard-linked from another store, because the payload at a location in
 // it is needed until expiry. The file may be missing or too short for that payload.
-func (p *Set) Adopt(f File, at Place, expiry int64) {
+func (p *Set) Adopt(f File, at Location, expiry int64) {
 	k := p.list[f.Number]
 	if k == nil {
 		k = &pack{number: f.Number, size: f.Size, inLog: f.InLog}
@@ -27,11 +27,11 @@ func (p *Set) Extend(number uint64, expiry int64) {
 }
 
 // Within reports whether the payload lies in the first size bytes of its file.
-func (at Place) Within(size uint64) bool { return at.end() <= size }
+func (at Location) Within(size uint64) bool { return at.end() <= size }
 
 // SameEntry reports whether two locations, on any nodes, are in linked WAL segments and have equal
 // checksums and layouts.
-func (at Place) SameEntry(other Place) bool {
+func (at Location) SameEntry(other Location) bool {
 	other.Pack, other.offset = at.Pack, at.offset
 	return at.InLog && at == other
 }
@@ -47,22 +47,22 @@ const (
 )
 
 // IsPlaceholder reports whether Set.Placeholder returned the location.
-func (at Place) IsPlaceholder() bool { return at.offset >= neverHeldOffset }
+func (at Location) IsPlaceholder() bool { return at.offset >= neverHeldOffset }
 
 // Placeholder returns a location for a payload of about length bytes that this node lacks. setAside
 // says that a damaged store of this node may hold it.
-func (p *Set) Placeholder(length uint32, expiry int64, setAside bool) (Place, error) {
+func (p *Set) Placeholder(length uint32, expiry int64, setAside bool) (Location, error) {
 	// A repair holds all fetched payloads of a pack in memory, so the usual limit applies.
 	if p.placeholder == nil || p.promised >= p.o.Limit {
 		w, err := p.create()
 		if err != nil {
-			return Place{}, err
+			return Location{}, err
 		}
 		p.placeholder, p.promised, p.sealed = w.pack, 0, append(p.sealed, w.f)
 	}
 	k := p.placeholder
 	k.expiry, k.listed = max(k.expiry, expiry), unlisted
-	at := Place{Pack: k.number, offset: neverHeldOffset + p.promised, Length: length}
+	at := Location{Pack: k.number, offset: neverHeldOffset + p.promised, Length: length}
 	if setAside {
 		at.offset = setAsideOffset + p.promised
 	}
@@ -70,7 +70,7 @@ func (p *Set) Placeholder(length uint32, expiry int64, setAside bool) (Place, er
 	return at, nil
 }
 
-func (p *Set) placeholderError(at Place) error {
+func (p *Set) placeholderError(at Location) error {
 	err := p.o.Corrupt(p.Path(at.Pack), PlaceholderDetail)
 	if at.offset >= setAsideOffset {
 		return err
@@ -81,10 +81,10 @@ func (p *Set) placeholderError(at Place) error {
 // Walk follows the headers in a pack, for a store whose rows are lost, and visits each location. It
 // checks no payload, and ends at the first header that is unreadable or implausible. A linked WAL
 // segment has no such headers.
-func (p *Set) Walk(number uint64, visit func(topic, base uint64, at Place) error) error {
+func (p *Set) Walk(number uint64, visit func(topic, base uint64, at Location) error) error {
 	size, _, _ := p.stat(number, 0) // an inaccessible file counts as empty
 	var head [packHead]byte
-	for at := (Place{Pack: number}); at.offset+packHead <= size; {
+	for at := (Location{Pack: number}); at.offset+packHead <= size; {
 		if p.readAt(at, head[:]) != nil {
 			break
 		}
@@ -108,7 +108,7 @@ func (p *Set) Walk(number uint64, visit func(topic, base uint64, at Place) error
 }
 
 // holds reports whether a file of that size has an intact payload at a location.
-func (p *Set) holds(topic, base uint64, at Place, size uint64) bool {
+func (p *Set) holds(topic, base uint64, at Location, size uint64) bool {
 	if !at.Within(size) {
 		return false
 	}

@@ -23,7 +23,7 @@ func TestRemovalDoesNotBlockReaders(t *testing.T) {
 	fs := &removeHook{FS: vfs.NewMem()}
 	p := New(Options{FS: fs, Limit: 1, Logger: hclog.NewNullLogger(), Spawn: beside, Fail: func(err error) { t.Error(err) }, SyncDir: func() error { return nil }})
 	defer p.Close()
-	add := func(expiry int64) Place {
+	add := func(expiry int64) Location {
 		at, err := p.Append(1, 0, 4, expiry, func(dst []byte) []byte { return append(dst, "body"...) })
 		if err != nil {
 			t.Fatal(err)

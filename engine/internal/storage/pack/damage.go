@@ -22,7 +22,7 @@ type Patch struct {
 type Damage struct {
 	mu      sync.Mutex
 	packs   map[uint64]string // a description of each pack's first damage
-	patches map[Place]Patch
+	patches map[Location]Patch
 	bytes   int
 	rewrite uint64 // the pack that the next checkpoint must rewrite, or 0
 }
@@ -35,7 +35,7 @@ func (d *Damage) Mark(number uint64, detail string) bool {
 		return false
 	}
 	if d.packs == nil {
-		d.packs, d.patches = make(map[uint64]string), make(map[Place]Patch)
+		d.packs, d.patches = make(map[uint64]string), make(map[Location]Patch)
 	}
 	d.packs[number] = detail
 	return true
@@ -57,7 +57,7 @@ func (d *Damage) Forget(number uint64) {
 }
 
 // Patch returns the intact copy of the damaged payload at a location, if one was fetched.
-func (d *Damage) Patch(at Place) (Patch, bool) {
+func (d *Damage) Patch(at Location) (Patch, bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	patch, ok := d.patches[at]
@@ -66,7 +66,7 @@ func (d *Damage) Patch(at Place) (Patch, bool) {
 
 // AddPatch stores an intact copy of the payload at a location in a damaged payload file, unless all such copies together already take limit
 // bytes.
-func (d *Damage) AddPatch(at Place, patch Patch, limit int) {
+func (d *Damage) AddPatch(at Location, patch Patch, limit int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if _, marked := d.packs[at.Pack]; marked && d.bytes < limit {
@@ -143,14 +143,14 @@ const (
 )
 
 // Spans sorts items by location and yields runs that one disk read can fetch, each with its cost in bytes.
-func Spans[T any](items []T, place func(*T) Place) iter.Seq2[[]T, int] {
-	slices.SortFunc(items, func(a, b T) int { return place(&a).Compare(place(&b)) })
+func Spans[T any](items []T, location func(*T) Location) iter.Seq2[[]T, int] {
+	slices.SortFunc(items, func(a, b T) int { return location(&a).Compare(location(&b)) })
 	return func(yield func([]T, int) bool) {
 		for rest := items; len(rest) > 0; {
-			first := place(&rest[0])
+			first := location(&rest[0])
 			n, end := 1, first.end()
 			for ; n < len(rest); n++ {
-				at := place(&rest[n])
+				at := location(&rest[n])
 				if at.Pack != first.Pack || at.offset > end+spanGapMax || at.end() > first.offset+aheadBytes {
 					break
 				}
@@ -165,15 +165,15 @@ func Spans[T any](items []T, place func(*T) Place) iter.Seq2[[]T, int] {
 }
 
 // Compare orders locations by pack and offset.
-func (at Place) Compare(other Place) int {
+func (at Location) Compare(other Location) int {
 	return cmp.Or(cmp.Compare(at.Pack, other.Pack), cmp.Compare(at.offset, other.offset))
 }
 
-func (at Place) end() uint64 { return at.offset + at.Overhead() + uint64(at.Length) }
+func (at Location) end() uint64 { return at.offset + at.Overhead() + uint64(at.Length) }
 
 // Uncached prefetches the payloads from first to last of one payload file in a single disk read, calls read, and then drops them from the
 // page cache. It does not need the engine's lock.
-func (p *Set) Uncached(first, last Place, read func()) {
+func (p *Set) Uncached(first, last Location, read func()) {
 	off, n := int64(first.offset), int64(last.end()-first.offset)
 	// Prefetching and eviction are only hints, so errors are ignored here. The call of read reports any I/O error.
 	_ = p.use(first.Pack, func(f vfs.File) error {

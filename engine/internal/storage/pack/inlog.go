@@ -11,7 +11,7 @@ import (
 
 // Log is the write-ahead log; see engine.Log.
 type Log interface {
-	Place(index, have uint64, link string) (segment uint64, offset int64, err error)
+	Link(index, have uint64, link string) (segment uint64, offset int64, err error)
 	Recycle(name string) error
 }
 
@@ -21,12 +21,12 @@ type Range struct{ From, To uint32 }
 // Link stores a payload without copying it, by hard-linking the WAL segment that contains it until expiry. region is the part of log entry
 // index that holds the records, starting at byte from. head is the payload's header, and ranges locates the records in region. If the
 // segment cannot be linked, Link returns false and all later payloads are copied.
-func (p *Set) Link(index uint64, region []byte, from uint32, head, ranges string, expiry int64) (at Place, ok bool) {
+func (p *Set) Link(index uint64, region []byte, from uint32, head, ranges string, expiry int64) (at Location, ok bool) {
 	if (p.tail == nil || p.linkedIndex != index) && !p.linkEntry(index) {
-		return Place{}, false
+		return Location{}, false
 	}
 	k := p.tail
-	at = Place{Pack: k.number, offset: p.linkedOffset + uint64(from), Length: uint32(len(region)), InLog: true, sum: xxhash.Sum64(region), head: head, ranges: ranges}
+	at = Location{Pack: k.number, offset: p.linkedOffset + uint64(from), Length: uint32(len(region)), InLog: true, sum: xxhash.Sum64(region), head: head, ranges: ranges}
 	k.size, k.expiry = max(k.size, at.offset+uint64(at.Length)), max(k.expiry, expiry)
 	k.listed = 0 // rewrite the pack's row even if its size is unchanged: the WAL may have moved an entry to a lower offset
 	return at, true
@@ -35,7 +35,7 @@ func (p *Set) Link(index uint64, region []byte, from uint32, head, ranges string
 // linkEntry makes the segment of a log entry the tail pack, and notes where the entry is.
 func (p *Set) linkEntry(index uint64) bool {
 	next := p.last + 1
-	segment, offset, err := p.o.Log.Place(index, p.segment, p.Path(next))
+	segment, offset, err := p.o.Log.Link(index, p.segment, p.Path(next))
 	if err != nil {
 		p.copies = true
 		p.o.Logger.Warn("cannot hard-link log segments: payloads will be written to disk twice", "error", err)
@@ -82,7 +82,7 @@ func AppendRanges(b []byte, ranges []Range) []byte {
 }
 
 // readLog reads a payload from a linked WAL segment and reassembles it in the format of a copied payload.
-func (p *Set) readLog(at Place) ([]byte, error) {
+func (p *Set) readLog(at Location) ([]byte, error) {
 	buf := make([]byte, len(at.head)+int(at.Length))
 	n := copy(buf, at.head)
 	if err := p.readAt(at, buf[n:]); err != nil {

@@ -13,7 +13,7 @@ import (
 	"tercet.dev/tercet/internal/testing/testenv"
 )
 
-// TestRanges: a payload is put together again from its place, whatever lies between its records.
+// TestRanges: a payload is put together again from its location, whatever lies between its records.
 func TestRanges(t *testing.T) {
 	errDamaged := errors.New("damaged")
 	seed := testenv.Seed(t)
@@ -39,9 +39,9 @@ func TestRanges(t *testing.T) {
 		if _, err := f.Write(append([]byte("before"), region...)); err != nil {
 			t.Fatal(err)
 		}
-		at := Place{Pack: 1, offset: 6, Length: uint32(len(region)), InLog: true, sum: xxhash.Sum64(region), head: "head", ranges: string(AppendRanges(nil, list))}
+		at := Location{Pack: 1, offset: 6, Length: uint32(len(region)), InLog: true, sum: xxhash.Sum64(region), head: "head", ranges: string(AppendRanges(nil, list))}
 		r := codec.Reader{Rest: at.Append(nil)}
-		if back := ReadPlace(&r); back != at || !r.Done() {
+		if back := ReadLocation(&r); back != at || !r.Done() {
 			t.Fatalf("%+v came back as %+v", at, back)
 		}
 		got, err := p.Read(0, 0, at)
@@ -57,8 +57,8 @@ func TestRanges(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	r := codec.Reader{Rest: Place{}.Append(nil)}
-	if at := ReadPlace(&r); at != (Place{}) || !r.Done() {
-		t.Fatalf("no place came back as %+v", at)
+	r := codec.Reader{Rest: Location{}.Append(nil)}
+	if at := ReadLocation(&r); at != (Location{}) || !r.Done() {
+		t.Fatalf("no location came back as %+v", at)
 	}
 }

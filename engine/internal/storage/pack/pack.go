@@ -1,5 +1,5 @@
 // Package pack stores message payloads in append-only files next to Pebble's. A pack is either written by this package in chunks, or is a
-// hard link to a WAL segment that already holds the payloads. The engine stores the Place of each payload.
+// hard link to a WAL segment that already holds the payloads. The engine stores the Location of each payload.
 //
 // A pack is synced before the checkpoint that lists it is committed, and is read only up to the listed size. Bytes beyond that, and
 // unlisted packs, belong to entries that the log replays.
@@ -77,7 +77,7 @@ type packWriter struct {
 }
 
 // append adds a payload to the write buffer and returns its location.
-func (w *packWriter) append(topic, base uint64, size int, expiry int64, payload func(dst []byte) []byte) Place {
+func (w *packWriter) append(topic, base uint64, size int, expiry int64, payload func(dst []byte) []byte) Location {
 	w.expiry = max(w.expiry, expiry)
 	if room := packHead + 16 + size; cap(w.buf)-len(w.buf) < room {
 		grown := w.q.buffer(max(len(w.buf)+room, w.nextCapacity()))
@@ -94,7 +94,7 @@ func (w *packWriter) append(topic, base uint64, size int, expiry int64, payload 
 	binary.LittleEndian.PutUint64(head, xxhash.Sum64(head[8:]))
 	w.buf = buf
 	w.size = w.start + uint64(len(buf))
-	return Place{Pack: w.number, offset: w.start + uint64(at), Length: length}
+	return Location{Pack: w.number, offset: w.start + uint64(at), Length: length}
 }
 
 // nextCapacity doubles the buffer of a chunk that waits for room in the queue.
@@ -216,17 +216,17 @@ func (f cachedFile) Write(b []byte) (int, error) { return f.File.Write(slices.Cl
 
 // Append adds the payload of a block, which is needed until expiry. payload appends its bytes, about size of them, to dst. Topic and base
 // offset are stored with it and checked by Read.
-func (p *Set) Append(topic, base uint64, size int, expiry int64, payload func(dst []byte) []byte) (Place, error) {
+func (p *Set) Append(topic, base uint64, size int, expiry int64, payload func(dst []byte) []byte) (Location, error) {
 	return p.append(&p.cur, topic, base, size, expiry, payload)
 }
 
 // AppendPart adds a part of a large message. Parts have packs of their own, which never expire: a part is written before its message's
 // retention is known.
-func (p *Set) AppendPart(topic, upload uint64, size int, payload func(dst []byte) []byte) (Place, error) {
+func (p *Set) AppendPart(topic, upload uint64, size int, payload func(dst []byte) []byte) (Location, error) {
 	return p.append(&p.parts, topic, upload, size, Never, payload)
 }
 
-func (p *Set) append(w **packWriter, topic, base uint64, size int, expiry int64, payload func(dst []byte) []byte) (at Place, err error) {
+func (p *Set) append(w **packWriter, topic, base uint64, size int, expiry int64, payload func(dst []byte) []byte) (at Location, err error) {
 	if *w != nil && (*w).size >= p.o.Limit {
 		err = p.seal(w)
 	}

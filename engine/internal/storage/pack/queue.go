@@ -44,7 +44,7 @@ type packPart struct {
 }
 
 // holds reports whether the chunk contains the n bytes at a location.
-func (c *packPart) holds(at Place, n int) bool {
+func (c *packPart) holds(at Location, n int) bool {
 	return c.pack == at.Pack && c.start <= at.offset && at.offset+uint64(n) <= c.start+uint64(len(c.buf))
 }
 
@@ -200,7 +200,7 @@ func (q *packQueue) idle() {
 }
 
 // read copies the bytes at a location into buf if they are still in memory, and reports whether they were.
-func (q *packQueue) read(at Place, buf []byte) bool {
+func (q *packQueue) read(at Location, buf []byte) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	from := q.find(at, len(buf))
@@ -212,14 +212,14 @@ func (q *packQueue) read(at Place, buf []byte) bool {
 }
 
 // holds reports whether the payload at a location is not written yet.
-func (q *packQueue) holds(at Place) bool {
+func (q *packQueue) holds(at Location) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.find(at, packHead+int(at.Length)) != nil
 }
 
 // find returns the unwritten chunk that has the n bytes at a location, or nil. The caller holds mu.
-func (q *packQueue) find(at Place, n int) *packPart {
+func (q *packQueue) find(at Location, n int) *packPart {
 	if q.open.holds(at, n) {
 		return &q.open
 	}

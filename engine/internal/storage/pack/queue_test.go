@@ -32,11 +32,11 @@ func TestPackQueue(t *testing.T) {
 		f := &slowFile{allow: make(chan error)}
 		q := newPackQueue(beside, func(err error) { t.Errorf("failed: %v", err) })
 		w := &packWriter{pack: &pack{number: 7}, q: q, packPart: packPart{f: f, pack: 7}}
-		var places []Place
+		var locations []Location
 		var bodies [][]byte
 		add := func() {
 			body := bytes.Repeat([]byte{byte('a' + len(bodies))}, packChunk/4)
-			places = append(places, w.append(1, uint64(len(bodies)), len(body), Never, func(dst []byte) []byte { return append(dst, body...) }))
+			locations = append(locations, w.append(1, uint64(len(bodies)), len(body), Never, func(dst []byte) []byte { return append(dst, body...) }))
 			bodies = append(bodies, body)
 			if err := w.write(false); err != nil {
 				t.Error(err)
@@ -47,13 +47,13 @@ func TestPackQueue(t *testing.T) {
 		}
 		check := func() {
 			t.Helper()
-			for i, at := range places {
+			for i, at := range locations {
 				buf := make([]byte, packHead+int(at.Length))
 				if !q.read(at, buf) {
 					copy(buf, f.wrote.Bytes()[at.offset:])
 				}
 				if !bytes.Equal(buf[packHead:], bodies[i]) {
-					t.Errorf("block %d of %d is read as %.8q", i, len(places), buf[packHead:])
+					t.Errorf("block %d of %d is read as %.8q", i, len(locations), buf[packHead:])
 				}
 			}
 		}

@@ -34,7 +34,7 @@ type readError struct {
 func (e readError) Unwrap() []error { return []error{e.error, e.kind} }
 
 // Read returns the payload of a block.
-func (p *Set) Read(topic, base uint64, at Place) ([]byte, error) {
+func (p *Set) Read(topic, base uint64, at Location) ([]byte, error) {
 	if at.IsPlaceholder() {
 		return nil, p.placeholderError(at)
 	}
@@ -45,7 +45,7 @@ func (p *Set) Read(topic, base uint64, at Place) ([]byte, error) {
 	return payload, err
 }
 
-func (p *Set) read(topic, base uint64, at Place) ([]byte, error) {
+func (p *Set) read(topic, base uint64, at Location) ([]byte, error) {
 	if at.InLog {
 		return p.readLog(at)
 	}
@@ -65,7 +65,7 @@ func (p *Set) read(topic, base uint64, at Place) ([]byte, error) {
 
 // damaged returns the error for bytes that fail their checksum. Zeros are no evidence of
 // corruption, because an unfinished copy into a sparse or preallocated file reads the same.
-func (p *Set) damaged(at Place, read []byte) error {
+func (p *Set) damaged(at Location, read []byte) error {
 	if isZero(read) {
 		return p.o.Corrupt(p.Path(at.Pack), fmt.Sprintf("the block at byte %d is all zeros", at.offset))
 	}
@@ -74,7 +74,7 @@ func (p *Set) damaged(at Place, read []byte) error {
 
 func isZero(b []byte) bool { return !slices.ContainsFunc(b, func(c byte) bool { return c != 0 }) }
 
-func (p *Set) readAt(at Place, buf []byte) (err error) {
+func (p *Set) readAt(at Location, buf []byte) (err error) {
 	for done := 0; done < len(buf) && err == nil; {
 		err = p.o.Gate.Pass(len(buf)-done, func(size int) error {
 			done += size
@@ -85,7 +85,7 @@ func (p *Set) readAt(at Place, buf []byte) (err error) {
 }
 
 // readPiece reads the bytes that are skip bytes into a payload.
-func (p *Set) readPiece(at Place, buf []byte, skip int) error {
+func (p *Set) readPiece(at Location, buf []byte, skip int) error {
 	return p.use(at.Pack, func(f vfs.File) error {
 		switch n, err := f.ReadAt(buf, int64(at.offset)+int64(skip)); {
 		case n == len(buf):
@@ -133,7 +133,7 @@ func (p *Set) use(number uint64, do func(f vfs.File) error) error {
 }
 
 // Unwritten reports whether a payload is still in memory only.
-func (p *Set) Unwritten(at Place) bool { return p.queue.holds(at) }
+func (p *Set) Unwritten(at Location) bool { return p.queue.holds(at) }
 
 // Flush starts writing the partly filled write buffer, and returns a function that waits until everything appended so far is in its file.
 // Flush needs the engine's lock; the function does not.
@@ -152,7 +152,7 @@ func (p *Set) Flush() (wait func() error) {
 }
 
 // Evict drops a payload from the page cache, so that the next read comes from the disk.
-func (p *Set) Evict(at Place) error {
+func (p *Set) Evict(at Location) error {
 	return p.use(at.Pack, func(f vfs.File) error {
 		forget(f, int64(at.offset), packHead+int64(at.Length))
 		return nil

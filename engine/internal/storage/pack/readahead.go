@@ -19,7 +19,7 @@ func (p *Set) NewReadAhead() *ReadAhead { return &ReadAhead{set: p, reads: make(
 
 // Read returns a block's payload, like Set.Read. The second read within the same aheadBytes of a file prefetches that whole range, so
 // isolated blocks cost no extra I/O.
-func (r *ReadAhead) Read(topic, base uint64, at Place) ([]byte, error) {
+func (r *ReadAhead) Read(topic, base uint64, at Location) ([]byte, error) {
 	w := window{at.Pack, at.offset / aheadBytes}
 	r.reads[w]++
 	if r.reads[w] == 2 {

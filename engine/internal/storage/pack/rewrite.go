@@ -123,7 +123,7 @@ func (p *Set) BeginScan() *Scan {
 }
 
 // Lifetimes returns the histogram of bytes by expiry time in which to count the payload at a location. It does not need the engine's lock.
-func (s *Scan) Lifetimes(at Place) *Lifetimes {
+func (s *Scan) Lifetimes(at Location) *Lifetimes {
 	s.rows++
 	l := s.found[at.Pack]
 	if l == nil {
@@ -180,7 +180,7 @@ type Copier struct {
 func (p *Set) NewCopier(mu sync.Locker) *Copier { return &Copier{p: p, mu: mu} }
 
 // Append adds a live payload to the new pack. Its arguments are those of Set.Append.
-func (c *Copier) Append(topic, base uint64, size int, expiry int64, payload func(dst []byte) []byte) (at Place, err error) {
+func (c *Copier) Append(topic, base uint64, size int, expiry int64, payload func(dst []byte) []byte) (at Location, err error) {
 	if c.w != nil && c.w.size >= c.p.o.Limit {
 		err = c.Close()
 	}

@@ -60,10 +60,10 @@ func (k *pack) live(now int64) (least, likely uint64) {
 }
 
 // Lifetimes returns the histogram of bytes by expiry time in which to count a payload that was just appended or linked.
-func (p *Set) Lifetimes(at Place) *Lifetimes { return &p.list[at.Pack].added }
+func (p *Set) Lifetimes(at Location) *Lifetimes { return &p.list[at.Pack].added }
 
 // Overhead is how many bytes a payload takes besides its records.
-func (at Place) Overhead() uint64 {
+func (at Location) Overhead() uint64 {
 	if at.InLog {
 		return 0
 	}

@@ -51,7 +51,7 @@ func (e unavailableError) Unwrap() []error { return []error{e.CorruptError, inte
 
 // fetchPayload returns another node's copy of a damaged payload. A failure does not stop the engine, unless the caller cannot go on without
 // the payload.
-func (st *Store) fetchPayload(id integrity.PayloadID, at pack.Place, detail string) ([]byte, error) {
+func (st *Store) fetchPayload(id integrity.PayloadID, at pack.Location, detail string) ([]byte, error) {
 	if patch, ok := st.Packs.Damage.Patch(at); ok {
 		return patch.Payload, nil
 	}

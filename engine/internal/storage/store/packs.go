@@ -50,7 +50,7 @@ func (st *Store) CheckpointPacks(batch lsm.Batch, tick int64, rewritten map[uint
 // engine.
 //
 // With Config.Peers, damage never stops the engine here: the pack is marked for repair and, unless disk is set, the payload is fetched.
-func (st *Store) ReadPack(id integrity.PayloadID, at pack.Place, disk bool, lookup func() (pack.Place, error)) ([]byte, error) {
+func (st *Store) ReadPack(id integrity.PayloadID, at pack.Location, disk bool, lookup func() (pack.Location, error)) ([]byte, error) {
 	if disk {
 		if err := st.flushAndEvict(at); err != nil {
 			return nil, err
@@ -86,7 +86,7 @@ func (st *Store) ReadPack(id integrity.PayloadID, at pack.Place, disk bool, look
 }
 
 // flushAndEvict flushes the payload at a location to its file and evicts it from the page cache, so that the next read comes from the disk.
-func (st *Store) flushAndEvict(at pack.Place) error {
+func (st *Store) flushAndEvict(at pack.Location) error {
 	if st.Packs.Unwritten(at) {
 		st.Mu.Lock()
 		wait := st.Packs.Flush()
@@ -105,9 +105,9 @@ func (st *Store) flushAndEvict(at pack.Place) error {
 // Log is the part of the write-ahead log that lets payloads stay in its segment files instead of being copied. Each method is called
 // by one goroutine at a time, but the two may run concurrently with each other.
 type Log interface {
-	// Place returns the segment and file offset of the data of the entry being applied, which is already on disk. Unless that segment is
-	// have (0 for none), Place also hard-links its file to the path link. The file's content is preserved while the link exists.
-	Place(index, have uint64, link string) (segment uint64, offset int64, err error)
-	// Recycle removes a link created by Place. The log may reuse the file once it has no other links.
+	// Link returns the segment and file offset of the data of the entry being applied, which is already on disk. Unless that segment is
+	// have (0 for none), Link also hard-links its file to the path link. The file's content is preserved while the link exists.
+	Link(index, have uint64, link string) (segment uint64, offset int64, err error)
+	// Recycle removes a link created by Link. The log may reuse the file once it has no other links.
 	Recycle(name string) error
 }

@@ -29,8 +29,8 @@ type State struct {
 	Secret      []byte
 	// Chain is the rolling hash over all entries applied.
 	Chain uint64
-	// Incarnations numbers topics and groups, IntakeCount numbers client sessions. Neither number is used twice.
-	Incarnations, IntakeCount uint64
+	// Incarnations numbers topics and groups, SessionCount numbers client sessions. Neither number is used twice.
+	Incarnations, SessionCount uint64
 	// Absent is the index of the last log entry that created or deleted any key. Gone holds the same per hash bucket of key names; WATCH
 	// uses the bucket's value as the version of a missing key.
 	Absent             uint64
@@ -65,7 +65,7 @@ func (s *State) AppendReplicated(b []byte) []byte {
 	b = codec.AppendBytes(b, s.Secret)
 	b = binary.LittleEndian.AppendUint64(b, s.Chain)
 	b = binary.AppendUvarint(b, s.Incarnations)
-	b = binary.AppendUvarint(b, s.IntakeCount)
+	b = binary.AppendUvarint(b, s.SessionCount)
 	b = binary.AppendUvarint(b, s.Absent)
 	b = binary.AppendUvarint(b, s.InSync.Epoch)
 	b = binary.AppendUvarint(b, uint64(len(s.InSync.Nodes)))
@@ -110,7 +110,7 @@ func ParseState(row []byte) (State, error) {
 	s.ClusterID = r.Text()
 	s.Secret = slices.Clone(r.Bytes())
 	s.Chain = r.Uint64()
-	s.Incarnations, s.IntakeCount, s.Absent = r.Uvarint(), r.Uvarint(), r.Uvarint()
+	s.Incarnations, s.SessionCount, s.Absent = r.Uvarint(), r.Uvarint(), r.Uvarint()
 	s.InSync.Epoch = r.Uvarint()
 	for range r.Count(1) {
 		s.InSync.Nodes = append(s.InSync.Nodes, proto.NodeID(r.Bytes()))

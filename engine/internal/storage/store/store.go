@@ -99,8 +99,8 @@ type Store struct {
 	Applying bool
 	Entry    []byte
 	Effects  *proto.Effects
-	Pos      uint32         // position of the next message among those of the log entry
-	Session  proto.IntakeID // client session of the running command
+	Pos      uint32          // position of the next message among those of the log entry
+	Session  proto.SessionID // client session of the running command
 	// Origin is the command to which changes of keys are attributed. It is not replicated.
 	Origin origin.Command
 	// ScriptTime is set while the stream commands of a script are applied: see CommandTime.

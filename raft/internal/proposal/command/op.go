@@ -12,7 +12,7 @@ import (
 // blocking pop. Its outcome goes to its origin, which is a local session or a forward connection.
 type Op struct {
 	Request
-	Session        proto.IntakeID
+	Session        proto.SessionID
 	Number, Lowest uint64
 
 	// WaitUntil is when this attempt stops waiting, or zero if it does not wait.

@@ -43,9 +43,9 @@ type Reply struct {
 	Index, Term uint64
 	// Zones is the number of zones that held the entry on disk when the reply was made.
 	Zones int
-	// Worth is the durability of a publish through a gateway, as reported in the Tercet-Durability header. It is empty on a node, which
+	// Durability is the level that a publish through a gateway reached, as reported in the Tercet-Durability header. It is empty on a node, which
 	// reports Zones instead.
-	Worth string
+	Durability string
 	// Bare is set if the deliveries have no payloads. Node.Load loads them.
 	Bare bool
 }

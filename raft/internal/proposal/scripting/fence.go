@@ -30,7 +30,7 @@ type Fence struct {
 	// held lists the commands held back while a script runs. blocked lists the client sessions that have a pipelined command among those,
 	// which their later commands must not overtake (R12).
 	held    []*command.Op
-	blocked []proto.IntakeID
+	blocked []proto.SessionID
 	// released counts the commands at the head of the queue that were held back while the last batch of scripts ran. The next batch of
 	// scripts may not hold back writes until these have been proposed, so that they do not starve.
 	released int
@@ -92,7 +92,7 @@ func (f *Fence) Hold(o *command.Op) bool {
 	return true
 }
 
-func (f *Fence) block(session proto.IntakeID) {
+func (f *Fence) block(session proto.SessionID) {
 	if !slices.Contains(f.blocked, session) {
 		f.blocked = append(f.blocked, session)
 	}

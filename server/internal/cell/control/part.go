@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/census"
+	"tercet.dev/tercet/engine/proto/inventory"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/internal/cell/network"
 	"tercet.dev/tercet/server/internal/cell/route"
@@ -46,7 +46,7 @@ func (c *Control) readPart(ctx context.Context, cell route.Cell, topic string) (
 	if Missing(err) {
 		return nil, nil
 	}
-	if p != nil && len(p.groups) == 1 && p.groups[0].Name == census.UnroutedGroup && p.groups[0].Delivered == 0 {
+	if p != nil && len(p.groups) == 1 && p.groups[0].Name == inventory.UnroutedGroup && p.groups[0].Delivered == 0 {
 		p.groups = nil // each cell manages its own
 	}
 	return p, err

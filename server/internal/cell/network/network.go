@@ -75,7 +75,7 @@ type Network struct {
 func New(o Options) (*Network, error) {
 	n := &Network{o: o, node: o.Node, log: o.Logger, started: time.Now(), handlers: map[string]handler{}, strangers: make(chan struct{}, strangersMax)}
 	v := &View{Routes: map[string]*route.Route{}, Changed: make(chan struct{}), await: o.Await}
-	v.Standing = v.standing()
+	v.Phase = v.phase()
 	n.view.Store(v)
 	askStatus.HandleInCell(n, func(context.Context, []byte) (*Status, error) { return n.Status(), nil })
 	askLeader.Handle(n, n.serveAskLeader)

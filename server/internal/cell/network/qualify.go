@@ -53,10 +53,10 @@ func QualifyAnswer(cell route.Cell, kind proto.QueryKind, a *proto.Answer) {
 	for i := range a.Keys {
 		a.Keys[i].ID.Shard = cell
 	}
-	if a.Story != nil {
-		QualifyDelivery(cell, &a.Story.Message)
-		if a.Story.State == proto.StateReplaced {
-			a.Story.ReplacedBy.Shard = cell
+	if a.Timeline != nil {
+		QualifyDelivery(cell, &a.Timeline.Message)
+		if a.Timeline.State == proto.StateReplaced {
+			a.Timeline.ReplacedBy.Shard = cell
 		}
 	}
 	if a.Refusal != nil {

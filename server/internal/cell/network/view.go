@@ -85,7 +85,7 @@ func (f *Freed) Cover(version, epoch uint64) {
 
 // View is a node's knowledge of the installation, from its own cell's copies. It is immutable.
 type View struct {
-	Standing Standing
+	Phase Phase
 	// Loaded is set once the cells have been read linearizably. Before, they may be of any age.
 	Loaded bool
 	Self   route.Cell
@@ -153,8 +153,8 @@ func (v *View) IDs(states ...string) (ids []route.Cell) {
 // View returns the current view.
 func (n *Network) View() *View { return n.view.Load() }
 
-// Await waits until the cluster's standing is in a set, and reports false if ctx ends first.
-func (n *Network) Await(ctx context.Context, set Standing) bool {
+// Await waits until the cluster's phase is in a set, and reports false if ctx ends first.
+func (n *Network) Await(ctx context.Context, set Phase) bool {
 	for v := n.View(); !v.Is(set); v = n.View() {
 		select {
 		case <-v.Changed:
@@ -185,7 +185,7 @@ func (n *Network) update(change func(*View) bool) {
 	old := n.View()
 	v := *old
 	if change(&v) {
-		v.Standing = v.standing()
+		v.Phase = v.phase()
 		if v.Is(Retired) {
 			v.retiredID = v.clusterID // whatever later records say
 		}

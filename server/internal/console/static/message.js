@@ -48,20 +48,20 @@ export function bodyCard(data, size, wanted, title = "Body") {
 
 /**
  * The engine keeps a message's latest delivery and the number of earlier ones.
- * @param {Story} story
- * @param {GroupStory} g
+ * @param {Timeline} timeline
+ * @param {GroupTimeline} g
  */
-function timeline(story, g) {
+function steps(timeline, g) {
   /** @type {(tone: Tone | "future", label: string, at?: string, detail?: string) => Child} */
   const step = (tone, label, at, detail) =>
     h("li", { class: tone }, h("div", {}, h("span", {}, label), at && moment(at)), detail && h("code", {}, detail));
   const consumer = g.by ?? (g.consumer === "tercet:http" ? undefined : g.consumer);
-  const wasDelayed = story.visibleAt && Date.parse(story.visibleAt) - Date.parse(story.publishedAt) >= 1000;
+  const wasDelayed = timeline.visibleAt && Date.parse(timeline.visibleAt) - Date.parse(timeline.publishedAt) >= 1000;
   const failed = g.state === "waiting" || (g.state === "ready" && g.deliveries > 0);
   const rejected = g.reason === "rejected"; // its delivery count is a marker
   return h("ol", { class: "timeline" },
-    step("muted", "Published", story.publishedAt),
-    g.state === "delayed" ? step("future", "Becomes visible", story.visibleAt) : wasDelayed && step("muted", "Became visible", story.visibleAt),
+    step("muted", "Published", timeline.publishedAt),
+    g.state === "delayed" ? step("future", "Becomes visible", timeline.visibleAt) : wasDelayed && step("muted", "Became visible", timeline.visibleAt),
     g.firstError && step("warn", "First error", undefined, g.firstError),
     g.deliveries > 1 && !rejected && step("warn", `${count(g.deliveries - 1)} earlier ${g.deliveries === 2 ? "delivery" : "deliveries"} not acknowledged`, undefined, failed || g.state === "parked" ? undefined : g.lastError),
     g.deliveries > 0 && step("info", `Delivered${consumer ? ` to ${consumer}` : ""}`, g.leasedAt),
@@ -82,7 +82,7 @@ const groupsShownMax = 100;
  * @param {Route} route
  */
 export async function findMessagePage(route) {
-  /** @type {Story} */
+  /** @type {Timeline} */
   const { topic, messageId } = await get(`v1/messages/${route.args[0]}`);
   location.replace(messageLink(encodeURIComponent(topic), messageId));
   return null;
@@ -92,53 +92,53 @@ export async function findMessagePage(route) {
 export async function messagePage(route) {
   const [topicPath = "", id = ""] = route.args;
   const path = `topics/${topicPath}/messages/${id}`;
-  /** @type {[TopicDetail, Story]} */
-  const [{ topic, may }, story] = await Promise.all([get(`v1/console/topics/${topicPath}`, { limit: 1 }), read(route, `v1/${path}`)]);
-  const top = heading(story.messageId, {
+  /** @type {[TopicDetail, Timeline]} */
+  const [{ topic, may }, timeline] = await Promise.all([get(`v1/console/topics/${topicPath}`, { limit: 1 }), read(route, `v1/${path}`)]);
+  const top = heading(timeline.messageId, {
     crumbs: [...crumbsOf(topic), ["Messages", `#/topics/${topicPath}/messages`]],
-    actions: story.state === "delayed" && may.admin && delayedButtons(topic, story.messageId),
+    actions: timeline.state === "delayed" && may.admin && delayedButtons(topic, timeline.messageId),
   });
-  if (story.state === "gone") return [top, notice("warn", "This send was a duplicate.", `The original, ${story.duplicateOf}, was cancelled, removed or has expired.`)];
-  const duplicate = story.duplicateOf &&
-    notice("info", "This send was a duplicate.", `Its idempotency key was already in use. The page shows the original, ${story.duplicateOf}.`);
-  if (story.replacedBy && story.replacedAt) {
+  if (timeline.state === "gone") return [top, notice("warn", "This send was a duplicate.", `The original, ${timeline.duplicateOf}, was cancelled, removed or has expired.`)];
+  const duplicate = timeline.duplicateOf &&
+    notice("info", "This send was a duplicate.", `Its idempotency key was already in use. The page shows the original, ${timeline.duplicateOf}.`);
+  if (timeline.replacedBy && timeline.replacedAt) {
     return [top, duplicate, notice("info", "This message was replaced.", "A later message with its debounce key took its place."),
       h("div", { class: "card" }, facts([
-        ["Replaced", moment(story.replacedAt)],
-        ["Replaced by", nameLink(story.replacedBy, `#/topics/${topicPath}/messages/${story.replacedBy}`)],
+        ["Replaced", moment(timeline.replacedAt)],
+        ["Replaced by", nameLink(timeline.replacedBy, `#/topics/${topicPath}/messages/${timeline.replacedBy}`)],
       ]))];
   }
   const data = await loadBody(path);
-  const headers = Object.entries(story.headers ?? {});
-  /** @param {GroupStory} g */
+  const headers = Object.entries(timeline.headers ?? {});
+  /** @param {GroupTimeline} g */
   const groupSection = (g) => {
     const groupPath = g.groupPath ?? encodeURIComponent(g.group);
-    return h("section", { class: "story", "aria-label": `Group ${groupLabel(g.group)}` },
+    return h("section", { class: "group-timeline", "aria-label": `Group ${groupLabel(g.group)}` },
       h("div", { class: "bar" },
         h("div", { class: "title" }, nameLink(groupLabel(g.group), `#/topics/${topicPath}/groups/${groupPath}`), badge(tones[g.state] ?? "muted", stateLabels[g.state] ?? g.state)),
-        may.admin && jobButtons({ ...topic, group: g.group, groupPath }, story.messageId, g.state)),
-      timeline(story, g));
+        may.admin && jobButtons({ ...topic, group: g.group, groupPath }, timeline.messageId, g.state)),
+      steps(timeline, g));
   };
   return [
     top,
     duplicate,
     h("div", { class: "card" }, facts([
-      ["Published", moment(story.publishedAt)],
-      ["Expires", story.expiresAt ? moment(story.expiresAt) : "never"],
-      ["Content type", story.contentType],
-      ["Size", bytes(story.bytes)],
-      story.state !== "delayed" && ["Offset", route.status.cells ? `${count(offsetInCell(story.offset))} in cell ${cellOf(story.offset)}` : count(story.offset)],
-      story.deploymentId !== undefined && ["Deployment", story.deploymentId],
+      ["Published", moment(timeline.publishedAt)],
+      ["Expires", timeline.expiresAt ? moment(timeline.expiresAt) : "never"],
+      ["Content type", timeline.contentType],
+      ["Size", bytes(timeline.bytes)],
+      timeline.state !== "delayed" && ["Offset", route.status.cells ? `${count(offsetInCell(timeline.offset))} in cell ${cellOf(timeline.offset)}` : count(timeline.offset)],
+      timeline.deploymentId !== undefined && ["Deployment", timeline.deploymentId],
     ])),
     h("div", { class: "pair" },
       h("div", { class: "stack" },
-        bodyCard(data, story.bytes, route.query.get("view")),
+        bodyCard(data, timeline.bytes, route.query.get("view")),
         headers.length > 0 && card("Headers", null, table([
           { title: "Name", cell: ([name]) => h("code", {}, name) },
           { title: "Value", class: "wrap", cell: ([, value]) => h("code", {}, value) },
         ], headers))),
       card("Timeline", null,
-        story.groups.length === 0 ? empty("No consumer groups", "The first receive creates its group.", receiveCommand(topic, "workers")) : story.groups.slice(0, groupsShownMax).map(groupSection),
-        story.groups.length > groupsShownMax && footer(`The first ${groupsShownMax} of ${plural(story.groups.length, "group")}`))),
+        timeline.groups.length === 0 ? empty("No consumer groups", "The first receive creates its group.", receiveCommand(topic, "workers")) : timeline.groups.slice(0, groupsShownMax).map(groupSection),
+        timeline.groups.length > groupsShownMax && footer(`The first ${groupsShownMax} of ${plural(timeline.groups.length, "group")}`))),
   ];
 }

@@ -44,8 +44,8 @@ async function push(handler, { prefix = "", body = '{"id": 1}', parsers = [], ro
     const group = await call("GET", `/v1/topics/${topic}/groups/g?rates=false`);
     if (group.acknowledged) return "acknowledged";
     if (group.parked) {
-      const story = JSON.stringify(await call("GET", `/v1/topics/${topic}/messages/${messageId}`));
-      return JSON.parse(/"HTTP (\\.|[^"])*"/.exec(story)[0]);
+      const timeline = JSON.stringify(await call("GET", `/v1/topics/${topic}/messages/${messageId}`));
+      return JSON.parse(/"HTTP (\\.|[^"])*"/.exec(timeline)[0]);
     }
   }
 }

@@ -10,16 +10,16 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// Standing is a cluster's membership in an installation. Each value is one bit, so that they form sets.
-type Standing uint16
+// Phase is how far a cluster has come in joining or leaving an installation. Each value is one bit, so that they form sets.
+type Phase uint16
 
-// The standings.
+// The phases.
 const (
-	Unknown      Standing = 1 << iota // no cells are stored, but the node may lag
-	Single                            // in no installation
-	Awaiting                          // started with --await-cell, and not added yet
-	Unidentified                      // a cell, but the node has not learned its cluster ID yet
-	DetachedCell                      // restored or recovered, and not added again
+	Unknown      Phase = 1 << iota // no cells are stored, but the node may lag
+	Single                         // in no installation
+	Awaiting                       // started with --await-cell, and not added yet
+	Unidentified                   // a cell, but the node has not learned its cluster ID yet
+	DetachedCell                   // restored or recovered, and not added again
 	DetachedRoot
 	JoiningCell // added, and still copying the configuration
 	JoiningRoot
@@ -29,12 +29,12 @@ const (
 	Detached = DetachedCell | DetachedRoot
 	Serving  = Unknown | Single | Active
 	linked   = JoiningCell | JoiningRoot | Active // connected to the other cells
-	// InInstallation are the standings in which the view has cells.
+	// InInstallation are the phases in which the view has cells.
 	InInstallation = ^(Unknown | Single | Awaiting)
 )
 
-// standing computes Standing from the rest of the view.
-func (v *View) standing() Standing {
+// phase computes Phase from the rest of the view.
+func (v *View) phase() Phase {
 	detached, joining := DetachedCell, JoiningCell
 	if v.Self == route.Root {
 		detached, joining = DetachedRoot, JoiningRoot
@@ -58,10 +58,10 @@ func (v *View) standing() Standing {
 	return Active
 }
 
-// Is reports whether the cluster's standing is in a set.
-func (v *View) Is(set Standing) bool { return v.Standing&set != 0 }
+// Is reports whether the cluster's phase is in a set.
+func (v *View) Is(set Phase) bool { return v.Phase&set != 0 }
 
-// A Need is something that a node may do only in some standings.
+// A Need is something that a node may do only in some phases.
 type Need uint8
 
 // The needs.
@@ -87,7 +87,7 @@ const (
 )
 
 var rules = [...]struct {
-	refusedIn Standing
+	refusedIn Phase
 	waitsFor  condition
 }{
 	Serve:        {^Serving, contacted}, // any other node may know that this cluster has been replaced
@@ -100,21 +100,21 @@ var rules = [...]struct {
 	Forward:      {0, quorum}, // its tokens and routes may otherwise be of any age
 }
 
-// waitsFor returns the conditions of a need in this standing.
-func (s Standing) waitsFor(need Need) condition {
+// waitsFor returns the conditions of a need in this phase.
+func (s Phase) waitsFor(need Need) condition {
 	if s&linked == 0 {
 		return rules[need].waitsFor &^ (contacted | caughtUp)
 	}
 	return rules[need].waitsFor
 }
 
-// refusal returns why the cluster's standing rules out a need, or nil.
+// refusal returns why the cluster's phase rules out a need, or nil.
 func (v *View) refusal(need Need) error {
 	if !v.Is(rules[need].refusedIn) {
 		return nil
 	}
 	var e *errs.Error
-	switch v.Standing {
+	switch v.Phase {
 	case Unidentified:
 		return errs.New(errs.NoLeader, "this node does not know its cluster's ID yet")
 	case Awaiting:
@@ -149,13 +149,13 @@ const (
 	readyFor = 20 * time.Millisecond
 )
 
-// Allows waits for the conditions of a need, and returns nil if the cluster's standing allows it.
+// Allows waits for the conditions of a need, and returns nil if the cluster's phase allows it.
 func (n *Network) Allows(ctx context.Context, need Need) error {
 	if n.View().Is(Unidentified) {
 		n.followClusterID() // the node may be ready before the next tick
 	}
 	for c := contacted; c <= rules[need].waitsFor; c <<= 1 {
-		for waited := time.Duration(0); n.View().Standing.waitsFor(need)&c != 0; waited += conditionPoll {
+		for waited := time.Duration(0); n.View().Phase.waitsFor(need)&c != 0; waited += conditionPoll {
 			timeout, err := n.check(c)
 			if err == nil {
 				break

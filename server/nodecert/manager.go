@@ -37,7 +37,7 @@ const (
 	pendingFile   = "pending.pem"
 )
 
-// Options are what a Keeper is opened with.
+// Options are what a Manager is opened with.
 type Options struct {
 	// Dir is the node's data directory and Name its id.
 	Dir, Name string
@@ -52,7 +52,7 @@ type Options struct {
 	now func() time.Time
 }
 
-// Backend is what the keeper needs of a node. *raft.Node is one.
+// Backend is what the manager needs of a node. *raft.Node is one.
 type Backend interface {
 	Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
 	Query(ctx context.Context, q proto.Query) (proto.Answer, error)
@@ -61,8 +61,8 @@ type Backend interface {
 	Watch(kind raft.WatchKind, name string) (<-chan struct{}, func())
 }
 
-// Keeper holds the certificate that a node presents to the others, and keeps it good.
-type Keeper struct {
+// Manager holds the certificate that a node presents to the others, and keeps it good.
+type Manager struct {
 	o       Options
 	current atomic.Pointer[credentials]
 	// founded is the authority until the cluster holds it; nil on nodes that did not found.
@@ -103,7 +103,7 @@ func Probe(dir string) error {
 // Open loads the node's certificate. A node without one obtains it with its token: the founding token makes the authority
 // that signs it; with any other the members are asked until one of them signs it or refuses, or ctx ends. Refusals are
 // *raft.StartError.
-func Open(ctx context.Context, o Options) (*Keeper, error) {
+func Open(ctx context.Context, o Options) (*Manager, error) {
 	if o.fs == nil {
 		o.fs = disk.OS()
 	}
@@ -113,46 +113,46 @@ func Open(ctx context.Context, o Options) (*Keeper, error) {
 	if o.Logger == nil {
 		o.Logger = hclog.NewNullLogger()
 	}
-	k := &Keeper{o: o, newcomers: make(chan struct{}, newcomersMax)}
-	if err := o.fs.MkdirAll(k.path("")); err != nil {
+	m := &Manager{o: o, newcomers: make(chan struct{}, newcomersMax)}
+	if err := o.fs.MkdirAll(m.path("")); err != nil {
 		return nil, err
 	}
-	if raw, err := smallfile.Read(k.o.fs, k.path(authorityFile)); err == nil {
-		if k.founded, err = decodeAuthority(raw); err != nil {
-			return nil, damaged(k.path(authorityFile), err)
+	if raw, err := smallfile.Read(m.o.fs, m.path(authorityFile)); err == nil {
+		if m.founded, err = decodeAuthority(raw); err != nil {
+			return nil, damaged(m.path(authorityFile), err)
 		}
 	} else if !errors.Is(err, disk.ErrNotExist) {
 		return nil, err
 	}
-	raw, err := smallfile.Read(k.o.fs, k.path(nodeFile))
+	raw, err := smallfile.Read(m.o.fs, m.path(nodeFile))
 	switch {
 	case errors.Is(err, disk.ErrNotExist):
-		return k, k.first(ctx)
+		return m, m.first(ctx)
 	case err != nil:
 		return nil, err
 	}
 	c, err := parseCredentials(raw)
 	if err != nil {
-		return nil, damaged(k.path(nodeFile), err)
+		return nil, damaged(m.path(nodeFile), err)
 	}
 	if o.now().After(c.pair.Leaf.NotAfter) {
-		if k.founded != nil {
-			return k, k.selfIssue(k.founded)
+		if m.founded != nil {
+			return m, m.selfIssue(m.founded)
 		}
 		if raft.Belongs(o.Dir) { // perhaps all were off, and nobody can be asked: Follow renews it
-			k.current.Store(c)
-			return k, nil
+			m.current.Store(c)
+			return m, nil
 		}
 		if _, join, err := parseToken(o.Token); err == nil && join != nil {
-			return k, k.join(ctx, join)
+			return m, m.join(ctx, join)
 		}
 		return nil, &raft.StartError{Kind: raft.ErrRefused,
 			Message: fmt.Sprintf("the node's certificate expired on %s while the node was down", c.pair.Leaf.NotAfter.UTC().Format(time.DateOnly)),
 			Remedy: shell.Command("tercet cluster token create %s --server URL", o.Name) +
 				"; then start this node once with --peer-token TOKEN --join H:P[,H:P]"}
 	}
-	k.current.Store(c)
-	return k, nil
+	m.current.Store(c)
+	return m, nil
 }
 
 func damaged(path string, err error) error {
@@ -160,42 +160,42 @@ func damaged(path string, err error) error {
 }
 
 // first obtains the node's first certificate.
-func (k *Keeper) first(ctx context.Context) error {
-	found, join, err := parseToken(k.o.Token)
+func (m *Manager) first(ctx context.Context) error {
+	found, join, err := parseToken(m.o.Token)
 	switch {
 	case err != nil:
 		return &raft.StartError{Kind: raft.ErrRefused, Message: "--peer-token: " + err.Error(), Remedy: "tercet cluster token create"}
 	case found != nil:
-		if k.founded, err = foundAuthority(found.secret, found.created); err != nil {
+		if m.founded, err = foundAuthority(found.secret, found.created); err != nil {
 			return err
 		}
-		raw, err := k.founded.encode()
+		raw, err := m.founded.encode()
 		if err != nil {
 			return err
 		}
-		if err := smallfile.Write(k.o.fs, k.path(authorityFile), raw); err != nil {
+		if err := smallfile.Write(m.o.fs, m.path(authorityFile), raw); err != nil {
 			return err
 		}
-		return k.selfIssue(k.founded)
+		return m.selfIssue(m.founded)
 	}
-	return k.join(ctx, join)
+	return m.join(ctx, join)
 }
 
 // selfIssue makes a certificate where the authority's key is at hand.
-func (k *Keeper) selfIssue(a *authority, others ...*x509.Certificate) error {
+func (m *Manager) selfIssue(a *authority, others ...*x509.Certificate) error {
 	public, key, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
 		return err
 	}
-	leaf, err := a.issue(k.o.Name, public, k.o.now())
+	leaf, err := a.issue(m.o.Name, public, m.o.now())
 	if err != nil {
 		return err
 	}
-	return k.use(key, leaf, append([]*x509.Certificate{a.cert}, others...)...)
+	return m.use(key, leaf, append([]*x509.Certificate{a.cert}, others...)...)
 }
 
 // use takes a certificate into use, on disk first, with the authority that signed it and others to trust.
-func (k *Keeper) use(key ed25519.PrivateKey, leaf []byte, authorities ...*x509.Certificate) error {
+func (m *Manager) use(key ed25519.PrivateKey, leaf []byte, authorities ...*x509.Certificate) error {
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
 		return err
@@ -209,10 +209,10 @@ func (k *Keeper) use(key ed25519.PrivateKey, leaf []byte, authorities ...*x509.C
 	if err != nil {
 		return err
 	}
-	if err := smallfile.Write(k.o.fs, k.path(nodeFile), text); err != nil {
+	if err := smallfile.Write(m.o.fs, m.path(nodeFile), text); err != nil {
 		return err
 	}
-	k.current.Store(c)
+	m.current.Store(c)
 	return nil
 }
 
@@ -240,9 +240,9 @@ func parseCredentials(raw []byte) (*credentials, error) {
 
 // TLS secures the connections between nodes in both directions, always with the newest certificate. Newcomers that speak
 // Protocol are let through without one: they must not reach anything but Enrol.
-func (k *Keeper) TLS() *tls.Config {
-	authorities := func() (*x509.CertPool, error) { return k.current.Load().pool, nil }
-	present := func() (*tls.Certificate, error) { return k.current.Load().pair, nil }
+func (m *Manager) TLS() *tls.Config {
+	authorities := func() (*x509.CertPool, error) { return m.current.Load().pool, nil }
+	present := func() (*tls.Certificate, error) { return m.current.Load().pair, nil }
 	newcomer := &tls.Config{
 		MinVersion: tls.VersionTLS13, NextProtos: []string{Protocol}, SessionTicketsDisabled: true,
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return present() },
@@ -258,7 +258,7 @@ func (k *Keeper) TLS() *tls.Config {
 }
 
 // NotAfter is when the certificate in use expires.
-func (k *Keeper) NotAfter() time.Time { return k.current.Load().pair.Leaf.NotAfter }
+func (m *Manager) NotAfter() time.Time { return m.current.Load().pair.Leaf.NotAfter }
 
 // How often what could not be done is tried again, and how often the certificate's age is looked at.
 const (
@@ -270,16 +270,16 @@ const (
 
 // Follow does what needs the cluster until ctx ends: a founding node hands the authority over to the replicated state,
 // newcomers are served, the certificate is renewed in time, and the authority is replaced when somebody asks for it.
-func (k *Keeper) Follow(ctx context.Context, b Backend) {
-	k.backend.Store(&b)
+func (m *Manager) Follow(ctx context.Context, b Backend) {
+	m.backend.Store(&b)
 	changed, stop := b.Watch(raft.WatchDocuments, authorityTable)
 	defer stop()
 	for {
 		wait := lookEvery
-		err := k.handOver(ctx, b)
+		err := m.handOver(ctx, b)
 		if err == nil {
 			var rotating bool
-			rotating, err = k.renew(ctx, b)
+			rotating, err = m.renew(ctx, b)
 			if rotating {
 				wait = stepEvery
 			}
@@ -287,7 +287,7 @@ func (k *Keeper) Follow(ctx context.Context, b Backend) {
 		if err != nil {
 			wait = storeRetry
 			if c := errs.CodeOf(err); ctx.Err() == nil && c != errs.NoLeader && c != errs.NotLeader && c != errs.Draining {
-				k.o.Logger.Warn("cannot use the cluster's CA; retrying", "error", err)
+				m.o.Logger.Warn("cannot use the cluster's CA; retrying", "error", err)
 			}
 		}
 		select {
@@ -309,8 +309,8 @@ func (s ownState) Query(_ context.Context, q proto.Query) (proto.Answer, error) 
 }
 
 // handOver puts the authority into the replicated state. All founding nodes try; the first one does it.
-func (k *Keeper) handOver(ctx context.Context, b Backend) error {
-	if k.founded == nil {
+func (m *Manager) handOver(ctx context.Context, b Backend) error {
+	if m.founded == nil {
 		return nil
 	}
 	stored, err := storedOf(ctx, b)
@@ -318,7 +318,7 @@ func (k *Keeper) handOver(ctx context.Context, b Backend) error {
 		return err
 	}
 	if stored == nil {
-		value, err := k.founded.encode()
+		value, err := m.founded.encode()
 		if err != nil {
 			return err
 		}
@@ -326,21 +326,21 @@ func (k *Keeper) handOver(ctx context.Context, b Backend) error {
 		if err != nil && errs.CodeOf(err) != errs.Conflict {
 			return err
 		}
-		k.o.Logger.Info("the CA is now stored in the cluster; delete the founding token")
+		m.o.Logger.Info("the CA is now stored in the cluster; delete the founding token")
 	}
-	if err := k.o.fs.Remove(k.path(authorityFile)); err != nil && !errors.Is(err, disk.ErrNotExist) {
+	if err := m.o.fs.Remove(m.path(authorityFile)); err != nil && !errors.Is(err, disk.ErrNotExist) {
 		return err
 	}
-	k.founded = nil
+	m.founded = nil
 	return nil
 }
 
 // renew has the node hold what the cluster's authority asks for: a certificate of it with enough life left, and its part
 // in a rotation. A member signs for itself: it holds the replicated state, and with it the authority.
-func (k *Keeper) renew(ctx context.Context, b Backend) (rotating bool, err error) {
+func (m *Manager) renew(ctx context.Context, b Backend) (rotating bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, lookEvery) // without a leader there is no answer, and the certificate grows old
 	defer cancel()
-	if k.o.now().After(k.NotAfter()) {
+	if m.o.now().After(m.NotAfter()) {
 		b = ownState{b}
 	}
 	h, err := storedOf(ctx, b)
@@ -350,10 +350,10 @@ func (k *Keeper) renew(ctx context.Context, b Backend) (rotating bool, err error
 	if h == nil {
 		return false, errors.New("the cluster holds no CA")
 	}
-	if err := k.conform(h); err != nil || !h.rotating() {
+	if err := m.conform(h); err != nil || !h.rotating() {
 		return false, err
 	}
-	return true, k.step(ctx, b, h)
+	return true, m.step(ctx, b, h)
 }
 
 // The document that holds the authority.
@@ -400,8 +400,8 @@ func propose(ctx context.Context, b Backend, d *proto.Document) error {
 
 // pendingKey is the key that a certificate is asked for with: the same one until it was obtained, so that an answer that
 // was lost can be asked for again.
-func (k *Keeper) pendingKey() (ed25519.PrivateKey, error) {
-	raw, err := smallfile.Read(k.o.fs, k.path(pendingFile))
+func (m *Manager) pendingKey() (ed25519.PrivateKey, error) {
+	raw, err := smallfile.Read(m.o.fs, m.path(pendingFile))
 	if err == nil {
 		block, _ := pem.Decode(raw)
 		if block != nil {
@@ -411,7 +411,7 @@ func (k *Keeper) pendingKey() (ed25519.PrivateKey, error) {
 				}
 			}
 		}
-		return nil, damaged(k.path(pendingFile), errors.New("it holds no key"))
+		return nil, damaged(m.path(pendingFile), errors.New("it holds no key"))
 	}
 	if !errors.Is(err, disk.ErrNotExist) {
 		return nil, err
@@ -424,10 +424,10 @@ func (k *Keeper) pendingKey() (ed25519.PrivateKey, error) {
 	if err != nil {
 		return nil, err
 	}
-	return key, smallfile.Write(k.o.fs, k.path(pendingFile), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}))
+	return key, smallfile.Write(m.o.fs, m.path(pendingFile), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}))
 }
 
-func (k *Keeper) path(name string) string { return filepath.Join(k.o.Dir, dirName, name) }
+func (m *Manager) path(name string) string { return filepath.Join(m.o.Dir, dirName, name) }
 
 type storedToken struct {
 	Node    string    `json:"node"`

@@ -1,4 +1,4 @@
-package census
+package inventory
 
 // An Overlap selects the messages of a topic that one group would deliver although another has handled them.
 // The first group need not exist.

@@ -9,8 +9,8 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// TestRefoundIDs: where the log of a cluster founded anew goes on, it gives indexes of lost entries to others. Their messages get other IDs.
-func TestRefoundIDs(t *testing.T) {
+// TestForcedRecoveryIDs: where the log of a cluster founded anew goes on, it gives indexes of lost entries to others. Their messages get other IDs.
+func TestForcedRecoveryIDs(t *testing.T) {
 	publish := func(then proto.Command) proto.MessageID {
 		l := openTest(t, Options{})
 		defer func() { l.close() }()
@@ -24,15 +24,15 @@ func TestRefoundIDs(t *testing.T) {
 		want(t, "by ID", l.do(&proto.ReceiveID{Topic: "t", Group: "g", ID: id, Visibility: time.Minute}).Code, errs.OK)
 		return id
 	}
-	lost, id := publish(&proto.Tick{}), publish(&proto.Init{ClusterID: "new", Level: 1, Refound: true})
+	lost, id := publish(&proto.Tick{}), publish(&proto.Init{ClusterID: "new", Level: 1, ForceNew: true})
 	if lost == id || lost.Index != id.Index {
 		t.Errorf("%+v was lost, %+v came after it", lost, id)
 	}
 }
 
-// TestRefound founds a cluster anew from a node that lacks the last entries of the old one. Receipts of the lost
+// TestForcedRecovery founds a cluster anew from a node that lacks the last entries of the old one. Receipts of the lost
 // leases fit nothing in the new one, though it gives out messages at the same places; receipts of what it has stay good.
-func TestRefound(t *testing.T) {
+func TestForcedRecovery(t *testing.T) {
 	receive := func(l *testLog, topic, group string, n int) []proto.Receipt {
 		t.Helper()
 		var rs []proto.Receipt
@@ -76,7 +76,7 @@ func TestRefound(t *testing.T) {
 		survivor.append(en)
 	}
 	survivor.now = old.now
-	survivor.apply(&proto.Init{ClusterID: "new", Level: 1, Refound: true})
+	survivor.apply(&proto.Init{ClusterID: "new", Level: 1, ForceNew: true})
 	send(survivor, "t", 2)
 	given := receive(survivor, "t", "g", 3)
 	given = append(given, receive(survivor, "t", "h", 1)...)

@@ -10,24 +10,24 @@ import (
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/storage/block"
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/census"
+	"tercet.dev/tercet/engine/proto/inventory"
 )
 
-// censusWork bounds a page of a census. A topic, a group and 16 delayed messages each cost 1 per deployment.
-const censusWork = 2000
+// inventoryWork bounds a page of an inventory. A topic, a group and 16 delayed messages each cost 1 per deployment.
+const inventoryWork = 2000
 
-type censusRequest census.Request
+type inventoryRequest inventory.Request
 
-type censusPage census.Page
+type inventoryPage inventory.Page
 
-func (p censusPage) answer() (proto.Answer, []uint64) {
-	return proto.Answer{Census: (*census.Page)(&p)}, nil
+func (p inventoryPage) answer() (proto.Answer, []uint64) {
+	return proto.Answer{Inventory: (*inventory.Page)(&p)}, nil
 }
 
-func (r censusRequest) run(sh *shard.Shard, now int64) (censusPage, error) {
-	p := censusPage{Now: now}
+func (r inventoryRequest) run(sh *shard.Shard, now int64) (inventoryPage, error) {
+	p := inventoryPage{Now: now}
 	for _, name := range r.Deployments {
-		p.Usages = append(p.Usages, census.Usage{Idle: now - sh.Topics.LastPublish(proto.Deployment(name))})
+		p.Usages = append(p.Usages, inventory.Usage{Idle: now - sh.Topics.LastPublish(proto.Deployment(name))})
 	}
 	if !r.Search {
 		return p, nil
@@ -43,7 +43,7 @@ func (r censusRequest) run(sh *shard.Shard, now int64) (censusPage, error) {
 			}
 			work += 1 + len(group.Of(t).ByName) + int(t.Delayed()/16)
 		}
-		if work >= censusWork {
+		if work >= inventoryWork {
 			p.Next = name
 			break
 		}
@@ -57,7 +57,7 @@ func searchable(sh *shard.Shard, t *topic.Topic) bool {
 }
 
 // searchTopic adds a deployment's messages in one topic to u.
-func searchTopic(sh *shard.Shard, t *topic.Topic, deployment string, u *census.Usage, now int64) error {
+func searchTopic(sh *shard.Shard, t *topic.Topic, deployment string, u *inventory.Usage, now int64) error {
 	dep := proto.Deployment(deployment)
 	live, _, err := sh.Topics.NextOf(t, dep, 0, now)
 	if err != nil {
@@ -76,7 +76,7 @@ func searchTopic(sh *shard.Shard, t *topic.Topic, deployment string, u *census.U
 		g := groups[name]
 		var info proto.GroupInfo
 		g.Tally(&info, deployment, now)
-		found := census.Group{Topic: t.Name, Name: name}
+		found := inventory.Group{Topic: t.Name, Name: name}
 		unfinished := info.Ready > 0 || info.Unsettled+info.Parked > 0 || name != "" && g.Owes(dep) && (delayed > 0 || more > 0)
 		switch {
 		case live == nil:

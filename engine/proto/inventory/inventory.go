@@ -1,6 +1,6 @@
-// Package census declares the request and the answer of proto.QueryDeployments, with which push finds the messages
+// Package inventory declares the request and the answer of proto.QueryDeployments, with which push finds the messages
 // that deployments have left.
-package census
+package inventory
 
 // UnroutedGroup names the group that counts the losses of a topic which has an application's messages and no
 // other group. From feature level 7, the topic's next group replaces it.

@@ -6,9 +6,9 @@ import (
 	"tercet.dev/tercet/internal/codec"
 )
 
-// Place is the location of a block's payload. Length is 0 if the block has none: it only refers to delayed messages, or all its messages
+// A Location says where a block's payload is stored. Length is 0 if the block has none: it only refers to delayed messages, or all its messages
 // were dead when its pack was rewritten.
-type Place struct {
+type Location struct {
 	Pack, offset uint64
 	Length       uint32
 	// InLog is set if the bytes are part of an entry in a linked WAL segment. Then sum is their xxHash64, head is the payload header to
@@ -19,7 +19,7 @@ type Place struct {
 }
 
 // Append appends the encoded payload location.
-func (at Place) Append(b []byte) []byte {
+func (at Location) Append(b []byte) []byte {
 	if at.InLog {
 		b = append(b, 0) // marks a payload in a linked WAL segment; pack numbers start at 1
 	}
@@ -34,9 +34,9 @@ func (at Place) Append(b []byte) []byte {
 	return b
 }
 
-// ReadPlace decodes what Place.Append wrote.
-func ReadPlace(r *codec.Reader) Place {
-	at := Place{Pack: r.Uvarint(), offset: r.Uvarint()}
+// ReadLocation decodes what Location.Append wrote.
+func ReadLocation(r *codec.Reader) Location {
+	at := Location{Pack: r.Uvarint(), offset: r.Uvarint()}
 	if at.Pack == 0 && at.offset != 0 {
 		at.InLog, at.Pack, at.offset = true, at.offset, r.Uvarint()
 	}

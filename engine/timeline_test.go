@@ -61,9 +61,9 @@ func TestVerifyReadsTheDisk(t *testing.T) {
 		l.apply(&proto.UploadPart{Upload: upload, Number: uint32(i), Data: p})
 	}
 	ids["large"] = l.apply(commitOf(upload, large, proto.NewMessage{Retention: time.Hour}))[0].Published.ID(0)
-	verify := func(name string) (*proto.Story, error) {
+	verify := func(name string) (*proto.Timeline, error) {
 		a, err := l.e.Query(proto.Query{Kind: proto.QueryVerify, Topic: "t", ID: ids[name]})
-		return a.Story, err
+		return a.Timeline, err
 	}
 	for name, body := range map[string][]byte{"small": small, "large": large} {
 		s, err := verify(name)
@@ -89,7 +89,7 @@ func TestVerifyReadsTheDisk(t *testing.T) {
 	if err := l.e.Err(); err != nil {
 		t.Errorf("the engine has failed: %v", err)
 	}
-	if a, err := l.e.Query(proto.Query{Kind: proto.QueryStory, Topic: "t", ID: ids["small"]}); err != nil || !bytes.Equal(a.Story.Message.Body, small) {
+	if a, err := l.e.Query(proto.Query{Kind: proto.QueryTimeline, Topic: "t", ID: ids["small"]}); err != nil || !bytes.Equal(a.Timeline.Message.Body, small) {
 		t.Errorf("what is in memory: %v", err)
 	}
 }
@@ -350,8 +350,8 @@ func TestLookIsAReceive(t *testing.T) {
 	}
 }
 
-// TestStoryOfParked tells the story of a message that has expired for all but a group that has parked it for longer.
-func TestStoryOfParked(t *testing.T) {
+// TestTimelineOfParked tells the timeline of a message that has expired for all but a group that has parked it for longer.
+func TestTimelineOfParked(t *testing.T) {
 	l := openTest(t, Options{FS: vfs.NewMem(), RecentBytes: -1})
 	defer l.close()
 	p := l.apply(&proto.Publish{Topic: "t", Messages: append(messages(time.Hour, "a"), proto.NewMessage{Retention: time.Hour, Delay: time.Second, Body: []byte("b")})},
@@ -361,9 +361,9 @@ func TestStoryOfParked(t *testing.T) {
 	for _, d := range l.apply(&proto.Receive{Topic: "t", Group: "g", Max: 2, Visibility: time.Minute})[0].Deliveries {
 		l.apply(&proto.Settle{Topic: "t", Group: "g", Op: proto.Release, Reason: "no", Receipts: []proto.Receipt{d.Receipt}})
 	}
-	story := func(i int) (*proto.Story, errs.Code) {
-		a, err := l.e.Query(proto.Query{Kind: proto.QueryStory, Topic: "t", ID: p.ID(i), Now: l.now.Cluster})
-		return a.Story, errs.CodeOf(err)
+	timeline := func(i int) (*proto.Timeline, errs.Code) {
+		a, err := l.e.Query(proto.Query{Kind: proto.QueryTimeline, Topic: "t", ID: p.ID(i), Now: l.now.Cluster})
+		return a.Timeline, errs.CodeOf(err)
 	}
 	check := func(when string) {
 		t.Helper()
@@ -372,7 +372,7 @@ func TestStoryOfParked(t *testing.T) {
 			t.Errorf("%s: listed %+v, %v", when, m, err)
 		}
 		for i, body := range []string{"a", "b"} {
-			s, code := story(i)
+			s, code := timeline(i)
 			if code != errs.OK {
 				t.Errorf("%s: %v", when, code)
 				continue
@@ -396,7 +396,7 @@ func TestStoryOfParked(t *testing.T) {
 	check("removed")
 	l.pass(48 * time.Hour)
 	l.apply(&proto.Tick{})
-	if _, code := story(0); code != errs.MessageNotFound {
+	if _, code := timeline(0); code != errs.MessageNotFound {
 		t.Errorf("at last: %v", code)
 	}
 }

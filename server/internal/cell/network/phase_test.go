@@ -7,7 +7,7 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-func TestStandingsAndNeeds(t *testing.T) {
+func TestPhasesAndNeeds(t *testing.T) {
 	active := &Member{State: wire.CellActive, ClusterID: "own", Former: []string{"former"}}
 	in := func(state string) *Member { return &Member{State: state, ClusterID: "own"} }
 	// The columns are these needs. Each is refused (-), allowed at once (+), or allowed once the node has
@@ -18,9 +18,9 @@ func TestStandingsAndNeeds(t *testing.T) {
 		t.Fatal("a need has no column")
 	}
 	for _, row := range []struct {
-		needs    string
-		standing Standing
-		view     View
+		needs string
+		phase Phase
+		view  View
 	}{
 		{"+  +  +  +  +  +  r  q", Unknown, View{}},
 		{"+  +  +  +  +  +  r  q", Single, View{Loaded: true}},
@@ -39,17 +39,17 @@ func TestStandingsAndNeeds(t *testing.T) {
 		{"-  -  +  -  -  +  r  q", Retired, View{Self: 1, record: in(Removed), clusterID: "own"}},
 	} {
 		v := &row.view
-		v.Standing = v.standing()
-		if v.Standing != row.standing {
-			t.Errorf("%+v: want standing %d", v, row.standing)
+		v.Phase = v.phase()
+		if v.Phase != row.phase {
+			t.Errorf("%+v: want phase %d", v, row.phase)
 		}
 		for i, want := range strings.Fields(row.needs) {
-			got := letters[v.Standing.waitsFor(needs[i])]
+			got := letters[v.Phase.waitsFor(needs[i])]
 			if v.refusal(needs[i]) != nil {
 				got = "-"
 			}
 			if got != want {
-				t.Errorf("standing %d, need %d: got %s, want %s", row.standing, needs[i], got, want)
+				t.Errorf("phase %d, need %d: got %s, want %s", row.phase, needs[i], got, want)
 			}
 		}
 	}

@@ -7,22 +7,22 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/census"
+	"tercet.dev/tercet/engine/proto/inventory"
 	"tercet.dev/tercet/server/internal/application"
 	"tercet.dev/tercet/server/wire"
 )
 
-// censusSubject names the request for another cell's census.
-const censusSubject = "push census"
+// inventorySubject names the request for another cell's inventory. Nodes of earlier releases send this text.
+const inventorySubject = "push census"
 
-// censusHere takes a census of this cell.
-func (d *Dispatcher) censusHere(ctx context.Context, r census.Request) (all *census.Page, _ error) {
+// inventoryHere takes an inventory of this cell.
+func (d *Dispatcher) inventoryHere(ctx context.Context, r inventory.Request) (all *inventory.Page, _ error) {
 	for {
-		a, err := d.backend.Query(ctx, proto.Query{Kind: proto.QueryDeployments, Census: &r})
+		a, err := d.backend.Query(ctx, proto.Query{Kind: proto.QueryDeployments, Inventory: &r})
 		if err != nil {
 			return nil, err
 		}
-		page := a.Census
+		page := a.Inventory
 		if all == nil {
 			all = page
 		} else {
@@ -35,32 +35,32 @@ func (d *Dispatcher) censusHere(ctx context.Context, r census.Request) (all *cen
 	}
 }
 
-func (d *Dispatcher) answerCensus(question []byte) ([]byte, error) {
-	var r census.Request
+func (d *Dispatcher) answerInventory(question []byte) ([]byte, error) {
+	var r inventory.Request
 	if err := json.Unmarshal(question, &r); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(d.life, commandTimeout)
 	defer cancel()
-	page, err := d.censusHere(ctx, r)
+	page, err := d.inventoryHere(ctx, r)
 	if err != nil {
 		return nil, err
 	}
 	return json.Marshal(page)
 }
 
-// census takes a census of all cells, with this one's time. If another cell fails, it returns the rest
+// inventory takes an inventory of all cells, with this one's time. If another cell fails, it returns the rest
 // with the error.
-func (d *Dispatcher) census(ctx context.Context, search bool, deployments ...string) (*census.Page, error) {
-	r := census.Request{Deployments: deployments, Search: search && len(deployments) > 0}
-	all, err := d.censusHere(ctx, r)
+func (d *Dispatcher) inventory(ctx context.Context, search bool, deployments ...string) (*inventory.Page, error) {
+	r := inventory.Request{Deployments: deployments, Search: search && len(deployments) > 0}
+	all, err := d.inventoryHere(ctx, r)
 	if err != nil || len(deployments) == 0 {
 		return all, err
 	}
 	question, _ := json.Marshal(r)
-	answers, err := d.cells.AskOtherLeaders(ctx, censusSubject, question)
+	answers, err := d.cells.AskOtherLeaders(ctx, inventorySubject, question)
 	for _, answer := range answers {
-		var page census.Page
+		var page inventory.Page
 		err = cmp.Or(err, json.Unmarshal(answer, &page))
 		all.Add(&page)
 	}
@@ -69,13 +69,13 @@ func (d *Dispatcher) census(ctx context.Context, search bool, deployments ...str
 
 // usages searches the cells that are up for the applications' deployments, and returns those that some
 // group has yet to finish.
-func (d *Dispatcher) usages(ctx context.Context, c *catalog) (map[string]*census.Usage, error) {
+func (d *Dispatcher) usages(ctx context.Context, c *catalog) (map[string]*inventory.Usage, error) {
 	ids := idsOf(c.members())
-	found := map[string]*census.Usage{}
+	found := map[string]*inventory.Usage{}
 	if len(ids) == 0 {
 		return found, nil
 	}
-	page, err := d.census(ctx, true, ids...)
+	page, err := d.inventory(ctx, true, ids...)
 	if page == nil {
 		return nil, err
 	}
@@ -148,7 +148,7 @@ func (m member) state() string {
 }
 
 // withOwed adds to groups the others in which a deployment has work: its routes', and polling groups.
-func withOwed(groups []wire.DrainGroup, u *census.Usage, members ...member) []wire.DrainGroup {
+func withOwed(groups []wire.DrainGroup, u *inventory.Usage, members ...member) []wire.DrainGroup {
 	listed := map[groupKey]bool{}
 	for _, g := range groups {
 		listed[groupKey{g.Topic, g.ConsumerGroup}] = true
@@ -163,7 +163,7 @@ func withOwed(groups []wire.DrainGroup, u *census.Usage, members ...member) []wi
 }
 
 // describe adds the deployment's application, state and unrouted messages to a count.
-func (m member) describe(out *wire.DeploymentDrain, u *census.Usage, readable func(topic string) bool) {
+func (m member) describe(out *wire.DeploymentDrain, u *inventory.Usage, readable func(topic string) bool) {
 	out.Application, out.State = m.app.Name, m.state()
 	for _, g := range u.Groups {
 		if !unrouted(m.Deployment, g) || !readable(g.Topic) {
@@ -179,12 +179,12 @@ func (m member) describe(out *wire.DeploymentDrain, u *census.Usage, readable fu
 
 // workOf counts what keeps a deployment from retiring. That includes the messages of its subscriptions
 // that belong to no application.
-func (d *Dispatcher) workOf(ctx context.Context, c *catalog, m member) (left wire.DeploymentDrain, _ *census.Usage, _ error) {
+func (d *Dispatcher) workOf(ctx context.Context, c *catalog, m member) (left wire.DeploymentDrain, _ *inventory.Usage, _ error) {
 	hosted, err := d.hosted(ctx, c, m)
 	if err != nil {
 		return left, nil, err
 	}
-	page, err := d.census(ctx, true, m.ID)
+	page, err := d.inventory(ctx, true, m.ID)
 	if err != nil {
 		return left, nil, err
 	}
