@@ -195,6 +195,10 @@ linters:
         linters: [staticcheck]
       - path: ^server/servertest/
         linters: [errcheck]
+      # Every request has these methods, and its interfaces document them.
+      - path: ^engine/proto/query/
+        text: 'exported method \w+\.(Pack|Unpack)(Answer)? '
+        linters: [revive]
 formatters:
   enable: [gofmt]
 issues:

@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/operation"
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 )
 
 // auditEvery is the minimum interval between rate-limited audit lines for one user, command and key. auditKeysMax limits how many such
@@ -138,6 +139,6 @@ func (c *conn) namesStream(keys [][]byte) bool {
 	}) {
 		return false
 	}
-	a, err := c.s.backend.StaleQuery(proto.Query{Kind: proto.QueryKeys, Stream: &proto.StreamQuery{Keys: c.qualifyAll(keys)}})
-	return err != nil || slices.ContainsFunc(a.Stream.Keys, func(k proto.KeyInfo) bool { return k.Type == proto.KeyStream })
+	infos, err := query.With(c.s.backend.StaleQuery, query.Keys{Keys: c.qualifyAll(keys)})
+	return err != nil || slices.ContainsFunc(infos, func(k proto.KeyInfo) bool { return k.Type == proto.KeyStream })
 }

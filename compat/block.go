@@ -308,7 +308,7 @@ func (c *conn) readBlocking(op *operation.Op) {
 	defer c.replies.Emit()
 	q := *op.Query
 	c.restorePositions(q.Stream.Streams)
-	a, err := c.read(&q)
+	a, err := c.read(q)
 	if err != nil || a.Stream.HasEntries() {
 		c.formatAnswer(&a, err, op)
 		return

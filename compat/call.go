@@ -16,6 +16,7 @@ import (
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 )
@@ -100,7 +101,7 @@ func (c *conn) bind(op *operation.Op, spec *command.Spec, args [][]byte) {
 }
 
 func callQuery(db uint8, args [][]byte) *proto.Query {
-	return &proto.Query{Kind: proto.QueryCall, DB: db, Stream: &proto.StreamQuery{Keys: argv.Strings(args)}}
+	return new(query.Call{DB: db, Args: argv.Strings(args)}.Pack())
 }
 
 // formatKeysFor returns formatCall for a list of keys, of which a user may read only some.

@@ -123,7 +123,7 @@ func newConn(s *Server, nc net.Conn) *conn {
 		return ok
 	})
 	c.reads.c, c.reads.run.Reply = c, c.reads.reply
-	c.streams = streamcmd.Parser{Cluster: s.cluster, Query: func(q *proto.Query) (proto.Answer, error) {
+	c.streams = streamcmd.Parser{Cluster: s.cluster, Query: func(q proto.Query) (proto.Answer, error) {
 		c.planLocal(pipeline.Ordered)
 		return c.read(q)
 	}}

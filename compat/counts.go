@@ -59,8 +59,8 @@ func (s *Server) countLookups(op *operation.Op) {
 	}
 	kind, format := op.Query.Kind, op.Format
 	op.Format = func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
-		if a != nil && a.Stream != nil {
-			s.stats.Answered(kind, a.Stream)
+		if a != nil {
+			s.stats.Answered(kind, a)
 		}
 		format(w, r, a)
 	}

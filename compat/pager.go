@@ -22,7 +22,7 @@ type pager struct {
 // read returns the answer to q. The size of a large one is known only when it has been built. Unless
 // it is the client's turn to exceed the budget, the query is tried with growing bounds.
 func (p pager) read(q proto.Query) (proto.Answer, error) {
-	ofKeys := q.Kind == proto.QueryCall || q.Kind == proto.QueryString
+	ofKeys := q.Kind == proto.QueryCall
 	if ofKeys {
 		q.Max = 1 // makes the engine refuse a large read
 	}

@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/compat/internal/access/acl"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 )
@@ -53,11 +54,11 @@ func DefaultUserIsOpen(ctx context.Context, b UserDocuments) (bool, error) {
 
 // storedDefault returns nil if the user default has never been changed.
 func storedDefault(ctx context.Context, b UserDocuments) (*acl.User, error) {
-	a, err := b.Query(ctx, proto.Query{Kind: proto.QueryDocuments, Table: usersTable, Key: acl.DefaultName})
-	if err != nil || len(a.Documents) == 0 {
+	stored, err := query.Read(ctx, b, query.Document{Table: usersTable, Key: acl.DefaultName})
+	if stored == nil {
 		return nil, err
 	}
-	u, err := acl.NewUser(acl.DefaultName).Set(strings.Fields(string(a.Documents[0].Value))...)
+	u, err := acl.NewUser(acl.DefaultName).Set(strings.Fields(string(stored.Value))...)
 	if err != nil {
 		return nil, fmt.Errorf("the stored rules of the user default are invalid: %w", err)
 	}

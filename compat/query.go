@@ -27,11 +27,11 @@ func (c *conn) readsStale() bool {
 }
 
 // read runs a query for a command that has waited for the earlier ones, such as WATCH.
-func (c *conn) read(q *proto.Query) (proto.Answer, error) {
+func (c *conn) read(q proto.Query) (proto.Answer, error) {
 	if c.readsStale() {
-		return c.readWhole(q, c.s.backend.StaleQuery)
+		return c.readWhole(&q, c.s.backend.StaleQuery)
 	}
-	return c.readWhole(q, c.query)
+	return c.readWhole(&q, c.query)
 }
 
 // readAttempts is how often a read starts again because a large entry was removed before its parts were loaded.

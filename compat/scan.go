@@ -9,7 +9,7 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/command"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine/kv"
-	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 )
@@ -26,7 +26,7 @@ func (c *conn) slotKeys(slot int, limit int64) (keys []string, count int64, err 
 			keys = append(keys, strings.Clone(key))
 		}
 	}
-	switch a, err := c.read(callQuery(0, [][]byte{[]byte("keys"), []byte("*")})); errs.CodeOf(err) {
+	switch a, err := c.read(*callQuery(0, [][]byte{[]byte("keys"), []byte("*")})); errs.CodeOf(err) {
 	case errs.OK:
 		r := codec.Reader{Rest: a.Stream.Value}
 		if head, n := kv.ReadHead(&r); head.Type == kv.TypeArray {
@@ -50,14 +50,14 @@ const scanPageKeys = 10000
 // scanKeys visits the keys of database 0, page by page.
 func (c *conn) scanKeys(visit func(key string)) error {
 	for cursor := uint64(0); ; {
-		page, err := c.read(&proto.Query{Kind: proto.QueryScan, Stream: &proto.StreamQuery{Count: scanPageKeys, Cursor: cursor}})
+		page, err := query.With(c.read, query.Scan{Count: scanPageKeys, Cursor: cursor})
 		if err != nil {
 			return err
 		}
-		for _, key := range page.Stream.Keys {
+		for _, key := range page.Keys {
 			visit(key.Name)
 		}
-		cursor = page.Stream.Next
+		cursor = page.Next
 		if cursor == 0 {
 			return nil
 		}
@@ -73,7 +73,7 @@ func cmdRandomKey(c *conn, a [][]byte) {
 	for tries := 1; ; tries++ {
 		op, _ := c.build(spec, a)
 		c.bind(&op, spec, a)
-		answer, err := c.read(op.Query)
+		answer, err := c.read(*op.Query)
 		c.formatAnswer(&answer, err, &op)
 		if tries == randomKeyTries || c.user.AllKeys() || !bytes.HasSuffix(c.w.B, null.B) {
 			return

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/compat/internal/access/acl"
-	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/documents"
 )
@@ -28,14 +28,14 @@ func (s StoredUsers) All(ctx context.Context) (map[string][]string, error) {
 
 // Get returns a user's rules.
 func (s StoredUsers) Get(ctx context.Context, name string) ([]string, error) {
-	a, err := s.Documents.Query(ctx, proto.Query{Kind: proto.QueryDocuments, Table: usersTable, Key: name})
+	stored, err := query.Read(ctx, s.Documents, query.Document{Table: usersTable, Key: name})
 	if err != nil {
 		return nil, err
 	}
-	if len(a.Documents) == 0 {
+	if stored == nil {
 		return nil, errNoUser(name)
 	}
-	return strings.Fields(string(a.Documents[0].Value)), nil
+	return strings.Fields(string(stored.Value)), nil
 }
 
 // Set replaces all of a user's rules, and returns them as they are stored.

@@ -49,7 +49,7 @@ func (c *conn) replyRoom(op *operation.Op) int {
 	switch cmd := op.Command.(type) {
 	case nil:
 		switch op.Query.Kind {
-		case proto.QueryStreamRange, proto.QueryStreamRead, proto.QueryStreamInfo, proto.QueryStreamParked, proto.QueryPendingRange, proto.QueryScan, proto.QueryString:
+		case proto.QueryStreamRange, proto.QueryStreamRead, proto.QueryStreamInfo, proto.QueryStreamParked, proto.QueryPendingRange, proto.QueryScan:
 			gives = true
 		}
 	case *proto.StringGetDel:

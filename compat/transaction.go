@@ -428,15 +428,15 @@ func cmdWatch(c *conn, a [][]byte) {
 		c.w.Error(errNamesLimit)
 		return
 	}
-	answer, err := c.readVersions(keys)
+	infos, err := c.readVersions(keys)
 	if err != nil {
 		c.w.Error(render.ErrorText(err))
 		return
 	}
-	if !c.carryVersions(answer.Stream.Keys) {
+	if !c.carryVersions(infos) {
 		return
 	}
-	for i, k := range answer.Stream.Keys {
+	for i, k := range infos {
 		c.watches.add(proto.Watch{Key: keys[i], Version: k.Version})
 	}
 	c.desc.set(func(d *description) { d.watch = len(c.watches.list) })

@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/compat/internal/access/acl"
 	"tercet.dev/tercet/compat/internal/cluster/peers"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/userfile"
 	"tercet.dev/tercet/internal/limits"
@@ -200,18 +201,18 @@ type userChange func(stored func() (*acl.User, error)) (*acl.User, error)
 // changeUser applies change to a stored user, retrying on a concurrent update, and returns the result.
 func changeUser(ctx context.Context, b UserDocuments, name string, change userChange) (*acl.User, error) {
 	for attempt := 0; ; attempt++ {
-		a, err := b.Query(ctx, proto.Query{Kind: proto.QueryDocuments, Table: usersTable, Key: name})
+		stored, err := query.Read(ctx, b, query.Document{Table: usersTable, Key: name})
 		if err != nil {
 			return nil, err
 		}
 		doc := proto.Document{Table: usersTable, Key: name, IfAbsent: true}
-		if len(a.Documents) > 0 {
-			doc.IfAbsent, doc.IfRevision = false, a.Documents[0].Revision
+		if stored != nil {
+			doc.IfAbsent, doc.IfRevision = false, stored.Revision
 		}
 		next, err := change(func() (*acl.User, error) {
 			switch {
-			case len(a.Documents) > 0:
-				u, err := acl.NewUser(name).Set(strings.Fields(string(a.Documents[0].Value))...)
+			case stored != nil:
+				u, err := acl.NewUser(name).Set(strings.Fields(string(stored.Value))...)
 				if err != nil {
 					err = fmt.Errorf("the user's stored rules are invalid; begin with reset to replace them: %w", err)
 				}
@@ -237,8 +238,8 @@ func changeUser(ctx context.Context, b UserDocuments, name string, change userCh
 			return nil, errs.Of(reply.Code)
 		}
 		revokes := name == acl.DefaultName // it is open until it is stored
-		if len(a.Documents) > 0 {
-			revokes = !bytes.Equal(a.Documents[0].Value, doc.Value)
+		if stored != nil {
+			revokes = !bytes.Equal(stored.Value, doc.Value)
 		}
 		announceUsers(ctx, b, revokes)
 		return next, nil

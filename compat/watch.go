@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 )
@@ -37,34 +38,34 @@ const watchRounds = 4
 
 // readVersions returns the current versions of keys for WATCH. It first deletes those that have expired and are still stored, because
 // their deletion would later count as a change.
-func (c *conn) readVersions(keys []string) (proto.Answer, error) {
+func (c *conn) readVersions(keys []string) ([]proto.KeyInfo, error) {
 	readOnly := c.readOnly
 	c.readOnly = false // WATCH must not read key versions from a stale replica
 	defer func() { c.readOnly = readOnly }()
 	for round := 0; ; round++ {
-		answer, err := c.read(&proto.Query{Kind: proto.QueryKeys, Stream: &proto.StreamQuery{Keys: keys}})
+		infos, err := query.With(c.read, query.Keys{Keys: keys})
 		if err != nil {
-			return answer, err
+			return nil, err
 		}
 		del := &proto.KeyDelete{}
 		exec := proto.Exec{Ops: []proto.ExecOp{{Command: del}}}
-		for i, k := range answer.Stream.Keys {
+		for i, k := range infos {
 			if k.Expired() {
 				del.Keys = append(del.Keys, keys[i])
 				exec.Watches = append(exec.Watches, proto.Watch{Key: keys[i], Version: k.Version})
 			}
 		}
 		if len(del.Keys) == 0 {
-			return answer, nil
+			return infos, nil
 		}
 		if round == watchRounds {
-			return answer, errs.New(errs.Overloaded, "the watched keys kept expiring")
+			return nil, errs.New(errs.Overloaded, "the watched keys kept expiring")
 		}
 		ctx, cancel := c.requestContext()
 		_, err = c.s.backend.Propose(ctx, raft.Proposal{Command: exec.AppendTo(nil), Require: raft.Majority})
 		cancel()
 		if err != nil {
-			return answer, errs.New(errs.Overloaded, "an expired key could not be deleted before WATCH").With(err)
+			return nil, errs.New(errs.Overloaded, "an expired key could not be deleted before WATCH").With(err)
 		}
 	}
 }

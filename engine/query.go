@@ -51,39 +51,11 @@ func (e *Engine) queryTopics(ctx context.Context, q proto.Query) (proto.Answer, 
 		return stream.Query(e.shard, &q)
 	}
 	warmCounts(e.shard.Topics, &q)
-	a, sizes, err := answerQueue(ctx, e.shard, &q)
+	reply, err := answerQueue(ctx, e.shard, &q)
 	if err != nil {
 		return proto.Answer{}, err
 	}
-	if q.Kind == proto.QueryVerify {
-		return queue.Verify(e.shard, &q, &a)
-	}
-	total := uint64(0)
-	for i, n := range sizes {
-		total += proto.RecordSize(n)
-		if total > proto.AnswerBytes && i > 0 {
-			a.Next = a.Messages[i].Receipt.Offset
-			a.Messages, a.More = a.Messages[:i], true
-			break
-		}
-	}
-	if len(a.Messages) > 0 {
-		// Use LoadAll, which expects DBMu to be held. LoadDeliveries would take that lock a second time.
-		err = e.shard.Topics.LoadAll(a.Messages)
-		if errs.CodeOf(err) == errs.MessageNotFound {
-			err = nil
-			if a.Timeline != nil || q.Kind == proto.QueryMessage {
-				err = errs.Of(errs.MessageNotFound)
-			}
-		}
-		queue.FinishAnswer(&a, &q)
-	}
-	if q.Kind == proto.QueryBrowse {
-		for i := range a.Messages {
-			a.Messages[i].Receipt = proto.Receipt{Shard: a.Messages[i].Receipt.Shard, Offset: a.Messages[i].Receipt.Offset}
-		}
-	}
-	return a, err
+	return reply.Finish()
 }
 
 // readsGroups reports whether a query may visit the unacknowledged messages of q.Topic or, without one, of all topics.
@@ -100,12 +72,10 @@ func readsGroups(q *proto.Query) bool {
 // A nonzero q.Max bounds the bytes of a large reply.
 func (e *Engine) queryKeys(q *proto.Query) (proto.Answer, error) {
 	for {
-		out := &proto.StreamAnswer{}
-		lapsed, err := readSmall(e.shard, q, out)
+		out, lapsed, err := readSmall(e.shard, q)
 		if errors.Is(err, keys.ErrLargeRead) && (q.Max == 0 || q.Max > limits.StepWorkMax) {
-			*out = proto.StreamAnswer{}
 			if err = checkpoint.MakeRoom(e.shard); err == nil {
-				lapsed, err = readLarge(e.shard.Keyspace, q, out)
+				out, lapsed, err = readLarge(e.shard.Keyspace, q)
 			}
 		}
 		// A running transaction takes effect as of its start, so it may still extend a key that this read saw as expired. Wait for it and
@@ -120,10 +90,10 @@ func (e *Engine) queryKeys(q *proto.Query) (proto.Answer, error) {
 	}
 }
 
-func readSmall(sh *shard.Shard, q *proto.Query, out *proto.StreamAnswer) (lapsed int64, err error) {
+func readSmall(sh *shard.Shard, q *proto.Query) (out *proto.StreamAnswer, lapsed int64, err error) {
 	sh.Store.Mu.RLock()
 	defer sh.Store.Mu.RUnlock()
-	return keys.ReadSmall(sh, q, out)
+	return keys.ReadSmall(sh, q)
 }
 
 // keysWorkMax lets KEYS examine about 100 million keys. It keeps only those that match, so its work does not
@@ -132,13 +102,13 @@ const keysWorkMax = 64 * limits.CommandWorkMax
 
 // readLarge answers a key query on a snapshot. One such read runs at a time, which bounds their
 // memory.
-func readLarge(ks *keyspace.State, q *proto.Query, out *proto.StreamAnswer) (lapsed int64, err error) {
+func readLarge(ks *keyspace.State, q *proto.Query) (out *proto.StreamAnswer, lapsed int64, err error) {
 	ks.LargeRead.Lock()
 	defer ks.LargeRead.Unlock()
 	ks.Store.DBMu.RLock()
 	defer ks.Store.DBMu.RUnlock()
 	if err := ks.Store.Err(); err != nil {
-		return 0, err
+		return nil, 0, err
 	}
 	ks.Store.Mu.Lock()
 	k, snapshot := ks.At(0, max(q.Now, ks.Store.Stamp.Cluster)), ks.Rows.Snapshot()
@@ -162,13 +132,12 @@ func readLarge(ks *keyspace.State, q *proto.Query, out *proto.StreamAnswer) (lap
 	if q.Max != 0 {
 		k.Room = min(k.Room, q.Max)
 	}
-	err = keys.Access{Keyspace: k}.Answer(q, out)
-	return k.Lapsed, err
+	out, err = keys.Access{Keyspace: k}.Answer(q)
+	return out, k.Lapsed, err
 }
 
-// answerQueue builds the answer without loading payloads. sizes holds the estimated size of each
-// message.
-func answerQueue(ctx context.Context, sh *shard.Shard, q *proto.Query) (a proto.Answer, sizes []uint64, err error) {
+// answerQueue builds the answer without loading payloads.
+func answerQueue(ctx context.Context, sh *shard.Shard, q *proto.Query) (_ queue.Reply, err error) {
 	st := sh.Store
 	st.Mu.RLock()
 	if !keyed.UsesKeyIndex(sh.Groups, q) {

@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -66,15 +67,14 @@ func (l sealLog) sealState(topic string, keys ...string) seal.State {
 	for _, key := range keys {
 		asked = append(asked, seal.Key{Key: key})
 	}
-	a, err := l.e.Query(proto.Query{Kind: proto.QuerySeal, Topic: topic, Seal: &seal.Request{Keys: asked}, Now: l.now.Cluster})
+	state, err := query.With(func(q proto.Query) (proto.Answer, error) {
+		q.Now = l.now.Cluster
+		return l.e.Query(q)
+	}, query.Seal{Topic: topic, Keys: asked})
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	sent, err := proto.DecodeAnswerTo(&proto.Query{Kind: proto.QuerySeal}, proto.AppendAnswer(nil, &a)) // as another node gets it
-	if err != nil {
-		l.t.Fatal(err)
-	}
-	return *sent.Seal
+	return state
 }
 
 func (l sealLog) hasTopic() bool {

@@ -417,7 +417,7 @@ func TestReadOfALapsedKeyWaitsForTheTransaction(t *testing.T) {
 	l.pass(time.Second)
 	l.apply(&proto.Fence{})
 	q := readOf("get lock")
-	if lapsed, err := readSmall(l.e.shard, q, &proto.StreamAnswer{}); err != nil || lapsed <= txn.Now().Cluster {
+	if _, lapsed, err := readSmall(l.e.shard, q); err != nil || lapsed <= txn.Now().Cluster {
 		t.Fatalf("the key has not lapsed: %d, %v", lapsed, err)
 	}
 	got := make(chan proto.Answer)

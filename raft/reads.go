@@ -127,7 +127,7 @@ func (n *Node) tryQuery(ctx context.Context, q *proto.Query) (proto.Answer, erro
 	if err != nil {
 		return proto.Answer{}, errs.Of(errs.NotLeader).With(err)
 	}
-	answer, err := readAnswer(reply, q)
+	answer, err := readAnswer(reply)
 	if errs.CodeOf(err) == errs.ReplyTooLarge {
 		return n.readHere(ctx, q)
 	}
@@ -164,11 +164,11 @@ func (n *Node) QueryMember(ctx context.Context, name string, q proto.Query) (pro
 	if err != nil {
 		return proto.Answer{}, errs.New(errs.Overloaded, "node %s does not respond", name).With(err)
 	}
-	return readAnswer(reply, &q)
+	return readAnswer(reply)
 }
 
 // readAnswer decodes another node's response to a query into its result or error.
-func readAnswer(reply []byte, q *proto.Query) (proto.Answer, error) {
+func readAnswer(reply []byte) (proto.Answer, error) {
 	r := codec.Reader{Rest: reply}
 	code := errs.Code(r.Uvarint())
 	if r.Failed {
@@ -177,7 +177,7 @@ func readAnswer(reply []byte, q *proto.Query) (proto.Answer, error) {
 	if code != errs.OK {
 		return proto.Answer{}, &errs.Error{Code: code, Message: string(r.Rest)}
 	}
-	a, err := proto.DecodeAnswerTo(q, r.Rest)
+	a, err := proto.DecodeAnswer(r.Rest)
 	if err != nil {
 		return proto.Answer{}, errs.Of(errs.Internal).With(err)
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -31,11 +32,11 @@ func TestThroughEveryNode(t *testing.T) {
 		}
 		state := func() seal.State {
 			t.Helper()
-			a, err := node.Query(t.Context(), proto.Query{Kind: proto.QuerySeal, Topic: "t", Seal: &seal.Request{Keys: []seal.Key{{Key: "a"}, {Deployment: "d", Key: "a"}}}})
+			s, err := query.Read(t.Context(), node, query.Seal{Topic: "t", Keys: []seal.Key{{Key: "a"}, {Deployment: "d", Key: "a"}}})
 			if err != nil {
 				t.Fatal(err)
 			}
-			return *a.Seal
+			return s
 		}
 		poll := func() <-chan raft.Reply {
 			done := make(chan raft.Reply, 1)

@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/compat/contact"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 )
@@ -70,7 +71,7 @@ func (c *NodeContact) Consume(ctx context.Context, consumer string) (*contact.De
 // the consumer's own entries with a query, because XREADGROUP would reset their idle time and they would never time out.
 func (c *NodeContact) consume(ctx context.Context, consumer string) (*contact.Delivery, error) {
 	for {
-		held, err := c.pending(ctx, proto.StreamQuery{End: proto.StreamIDMax, Count: 1, Consumer: consumer})
+		held, err := c.pending(ctx, query.PendingRange{End: proto.StreamIDMax, Count: 1, Consumer: consumer})
 		if err != nil {
 			return nil, err
 		}
@@ -81,13 +82,12 @@ func (c *NodeContact) consume(ctx context.Context, consumer string) (*contact.De
 		if own.Idle >= c.o.Timeout.Milliseconds() {
 			break // the pending entry has timed out, so XAUTOCLAIM takes it like any other consumer's
 		}
-		answer, err := c.backend.Query(ctx, proto.Query{Kind: proto.QueryStreamRange, Topic: c.o.Stream,
-			Stream: &proto.StreamQuery{Start: own.ID, End: own.ID, Count: 1}})
+		read, err := query.Read(ctx, c.backend, query.StreamRange{Key: c.o.Stream, Start: own.ID, End: own.ID, Count: 1})
 		if err != nil {
 			return nil, err
 		}
-		if answer.Stream != nil && len(answer.Stream.Reads) > 0 && len(answer.Stream.Reads[0].Entries) > 0 {
-			return c.deliveryOf(&answer.Stream.Reads[0].Entries[0], own.Count), nil
+		if len(read.Entries) > 0 {
+			return c.deliveryOf(&read.Entries[0], own.Count), nil
 		}
 		// The entry was trimmed or deleted, so remove it from the pending list.
 		if _, err := c.do(ctx, &proto.StreamAck{Key: c.o.Stream, Group: c.o.Group, IDs: []proto.StreamID{own.ID}}); err != nil {
@@ -109,7 +109,7 @@ func (c *NodeContact) consume(ctx context.Context, consumer string) (*contact.De
 			if e.Deleted {
 				continue
 			}
-			own, err := c.pending(ctx, proto.StreamQuery{Start: e.ID, End: e.ID, Count: 1})
+			own, err := c.pending(ctx, query.PendingRange{Start: e.ID, End: e.ID, Count: 1})
 			if err != nil {
 				return nil, err
 			}
@@ -136,12 +136,9 @@ func (c *NodeContact) consume(ctx context.Context, consumer string) (*contact.De
 	return nil, nil
 }
 
-func (c *NodeContact) pending(ctx context.Context, q proto.StreamQuery) ([]proto.PendingEntry, error) {
-	answer, err := c.backend.Query(ctx, proto.Query{Kind: proto.QueryPendingRange, Topic: c.o.Stream, Group: c.o.Group, Stream: &q})
-	if err != nil || answer.Stream == nil || answer.Stream.Pending == nil {
-		return nil, err
-	}
-	return answer.Stream.Pending.Entries, nil
+func (c *NodeContact) pending(ctx context.Context, q query.PendingRange) ([]proto.PendingEntry, error) {
+	q.Key, q.Group = c.o.Stream, c.o.Group
+	return query.Read(ctx, c.backend, q)
 }
 
 func (c *NodeContact) deliveryOf(e *proto.StreamEntry, count uint64) *contact.Delivery {

@@ -5,6 +5,7 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/wire"
@@ -83,8 +84,8 @@ func (l *longTimes) askLeader() {
 // topicSettings returns the topic's settings as this node has applied them, or the defaults.
 func (x *exchange) topicSettings() *proto.TopicSettings {
 	if x.Cluster != nil {
-		if a, err := x.Cluster.StaleQuery(proto.Query{Kind: proto.QueryTopic, Topic: x.Topic, Max: 1}); err == nil && len(a.Topics) == 1 {
-			return &a.Topics[0].Settings
+		if t, err := query.With(x.Cluster.StaleQuery, query.Topic{Name: x.Topic}); err == nil {
+			return &t.Settings
 		}
 	}
 	return new(proto.TopicSettings)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
@@ -105,7 +106,7 @@ func (x *exchange) receive() *errs.Error {
 		return e
 	}
 	if d.visibility == 0 {
-		return x.peek(d, proto.Query{Kind: proto.QueryPeek, Topic: x.Topic, Group: x.Group, Max: int(d.max), Deployment: d.deployment})
+		return x.peek(d)
 	}
 	if x.s.noteReceive != nil {
 		x.s.noteReceive(x.Topic, x.Group, d.deployment)
@@ -145,7 +146,7 @@ func (x *exchange) receiveID() *errs.Error {
 		return e
 	}
 	if d.visibility == 0 {
-		return x.peek(d, proto.Query{Kind: proto.QueryMessage, Topic: x.Topic, Group: x.Group, ID: id, Deployment: d.deployment, Max: 1})
+		return x.peekID(d, id)
 	}
 	receive := proto.ReceiveID{
 		Topic: x.Topic, Group: x.Group, ID: id, Visibility: time.Duration(d.visibility) * time.Second,
@@ -166,13 +167,13 @@ func (x *exchange) receiveID() *errs.Error {
 func (x *exchange) handedOver(id proto.MessageID) bool {
 	ctx, cancel := x.CommandContext()
 	defer cancel()
-	answer, e := x.Query(ctx, proto.Query{Kind: proto.QueryMessage, Topic: x.Topic, Group: x.Group, ID: id, Max: 1})
-	if e != nil || answer.Refusal != nil || len(answer.Messages) == 0 {
+	found, e := x.Query(ctx, query.Message{Topic: x.Topic, Group: x.Group, ID: id})
+	if e != nil || found.Message == nil {
 		return false
 	}
 	// The message lookup would have failed if a consumer held the message. So if the message has a lease, it belongs to a push delivery.
-	answer, e = x.Query(ctx, proto.Query{Kind: proto.QueryGrant, Topic: x.Topic, Group: x.Group, From: answer.Messages[0].Receipt.Offset})
-	return e == nil && answer.Next != 0
+	lease, e := x.Query(ctx, query.Lease{Topic: x.Topic, Group: x.Group, Offset: found.Message.Receipt.Offset})
+	return e == nil && lease.Epoch != 0
 }
 
 // proposeReceive applies a receive command and returns the leased messages. A graceful shutdown ends a long poll early.
@@ -199,13 +200,25 @@ func (x *exchange) proposeReceive(p raft.Proposal) ([]proto.Delivery, *errs.Erro
 }
 
 // peek responds with messages without leasing them.
-func (x *exchange) peek(d receiveOptions, q proto.Query) *errs.Error {
+func (x *exchange) peek(d receiveOptions) *errs.Error {
 	x.Op = request.OpPeek
 	return x.deliverWithinBudget(d, func() ([]proto.Delivery, *errs.Error) {
-		answer, e := x.QueryInSlot(q)
-		if e == nil && answer.Refusal != nil {
-			e = x.ResultError(answer.Refusal)
+		page, e := x.QueryInSlot(query.Peek{Topic: x.Topic, Group: x.Group, Deployment: d.deployment, Max: int(d.max)})
+		return page.Messages, e
+	})
+}
+
+// peekID is peek for a receive by ID.
+func (x *exchange) peekID(d receiveOptions, id proto.MessageID) *errs.Error {
+	x.Op = request.OpPeek
+	return x.deliverWithinBudget(d, func() ([]proto.Delivery, *errs.Error) {
+		found, e := x.QueryInSlot(query.Message{Topic: x.Topic, Group: x.Group, Deployment: d.deployment, ID: id})
+		switch {
+		case found.Refusal != nil:
+			return nil, x.ResultError(found.Refusal)
+		case found.Message == nil:
+			return nil, e
 		}
-		return answer.Messages, e
+		return []proto.Delivery{*found.Message}, nil
 	})
 }

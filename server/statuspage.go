@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 )
@@ -114,7 +115,7 @@ func (x *exchange) statusPage() *errs.Error {
 	page.state(&st, notReady)
 	page.nodes(&st)
 	page.add(`<h2>Topics</h2>`)
-	switch answer, e := x.QueryInSlot(proto.Query{Kind: proto.QueryTopics, Max: statusTopicsMax}); {
+	switch answer, e := x.QueryInSlot(query.Topics{Max: statusTopicsMax}); {
 	case len(answer.Topics) > 0:
 		page.topics(answer.Topics, answer.More)
 	case e != nil:

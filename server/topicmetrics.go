@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -29,11 +30,13 @@ func (x *exchange) topicMetrics() *errs.Error {
 	prefix, wild := strings.CutSuffix(pattern, "*")
 	ctx, cancel := x.CommandContext()
 	defer cancel()
-	q := proto.Query{Kind: proto.QueryTopic, Topic: pattern, Max: 1}
+	answer := query.TopicPage{Topics: make([]proto.TopicInfo, 1)}
+	var err error
 	if wild {
-		q = proto.Query{Kind: proto.QueryTopics, After: nameBefore(prefix), Max: topicMetricsMax}
+		answer, err = query.Read(ctx, x.Backend, query.Topics{After: nameBefore(prefix), Max: topicMetricsMax})
+	} else {
+		answer.Topics[0], err = query.Read(ctx, x.Backend, query.Topic{Name: pattern})
 	}
-	answer, err := x.Backend.Query(ctx, q)
 	if err != nil {
 		return errs.From(err)
 	}
@@ -48,13 +51,13 @@ func (x *exchange) topicMetrics() *errs.Error {
 			continue
 		}
 		c.topics = append(c.topics, t)
-		for q := (proto.Query{Kind: proto.QueryGroups, Topic: t.Name}); ; q.After = c.groups[len(c.groups)-1].Name {
+		for q := (query.Groups{Topic: t.Name}); ; q.After = c.groups[len(c.groups)-1].Name {
 			q.Max = groupMetricsMax - len(c.groups)
 			if q.Max == 0 {
 				c.truncated = c.truncated || t.Groups > 0
 				break
 			}
-			page, err := x.Backend.Query(ctx, q)
+			page, err := query.Read(ctx, x.Backend, q)
 			if err != nil && errs.CodeOf(err) != errs.TopicNotFound { // a topic that was deleted meanwhile has no groups
 				return errs.From(err)
 			}

@@ -11,6 +11,7 @@ import (
 
 	"tercet.dev/tercet/compat/gateway/internal/tuple"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
@@ -336,7 +337,7 @@ var settleCodes = map[string]errs.Code{
 const peekRounds = 100
 
 // peek returns the messages that a receive would, without leasing them.
-func (g *Gateway) peek(ctx context.Context, q proto.Query) ([]proto.Delivery, error) {
+func (g *Gateway) peek(ctx context.Context, q query.Peek) ([]proto.Delivery, error) {
 	var ds []proto.Delivery
 	run := func(client valkey.Client) error {
 		ds = ds[:0]

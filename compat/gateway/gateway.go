@@ -14,6 +14,7 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -310,31 +311,40 @@ func asError(err error) error {
 }
 
 // Query implements server.Backend.
-func (g *Gateway) Query(ctx context.Context, q proto.Query) (proto.Answer, error) {
-	var a proto.Answer
-	var err error
+func (g *Gateway) Query(ctx context.Context, q proto.Query) (a proto.Answer, err error) {
 	switch q.Kind {
 	case proto.QueryPeek:
-		a.Messages, err = g.peek(ctx, q)
+		a, err = query.Serve(&q, func(r query.Peek) (p query.MessagePage, err error) {
+			p.Messages, err = g.peek(ctx, r)
+			return p, err
+		})
 	case proto.QueryMessage:
-		var reply raft.Reply
-		reply, err = g.byID(ctx, &proto.ReceiveID{Topic: q.Topic, Group: q.Group, ID: q.ID, Deployment: q.Deployment}, true, true)
-		switch a.Messages = reply.Deliveries; reply.Code {
-		case errs.OK:
-		case errs.MessageNotFound:
-			err = errs.Of(reply.Code)
-		default:
-			a.Refusal = &reply.Result
-		}
+		a, err = query.Serve(&q, func(r query.Message) (query.Lookup, error) { return g.lookUp(ctx, r) })
 	case proto.QueryParked:
-		a.Next, a.Parked, err = g.listParked(ctx, q)
+		a, err = query.Serve(&q, func(r query.DeadLetters) (p query.DeadLetterPage, err error) {
+			p.Next, p.Parked, err = g.listParked(ctx, r)
+			return p, err
+		})
 	default:
-		return a, errs.New(errs.Unsupported, "the gateway does not support this; look at the streams with a Valkey client")
+		err = errs.New(errs.Unsupported, "the gateway does not support this; look at the streams with a Valkey client")
 	}
 	if err != nil {
-		return proto.Answer{}, asError(err)
+		return a, asError(err)
 	}
 	return a, nil
+}
+
+func (g *Gateway) lookUp(ctx context.Context, r query.Message) (found query.Lookup, _ error) {
+	reply, err := g.byID(ctx, &proto.ReceiveID{Topic: r.Topic, Group: r.Group, ID: r.ID, Deployment: r.Deployment}, true, true)
+	switch {
+	case reply.Code == errs.MessageNotFound:
+		err = errs.Of(reply.Code)
+	case reply.Code != errs.OK:
+		found.Refusal = &reply.Result
+	case len(reply.Deliveries) > 0:
+		found.Message = &reply.Deliveries[0]
+	}
+	return found, err
 }
 
 // groupHash returns a hash of a topic name and a group name. The gateway puts it in receipt handles, to reject a receipt that belongs to

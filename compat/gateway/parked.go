@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/compat/gateway/internal/tuple"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 )
@@ -33,12 +34,12 @@ const (
 )
 
 // listParked returns a page of dead letters. A selective filter can take several script calls.
-func (g *Gateway) listParked(ctx context.Context, q proto.Query) (next uint64, page []proto.ParkedMessage, err error) {
+func (g *Gateway) listParked(ctx context.Context, q query.DeadLetters) (next uint64, page []proto.ParkedMessage, err error) {
 	next = q.From
 	size := 0
 	for range listScripts {
 		var rows []proto.ParkedMessage
-		_, next, rows, err = g.parked(ctx, &proto.Parked{Topic: q.Topic, Group: q.Group, Filter: q.Parked, Max: q.Max - len(page), From: next}, "list", q.Deployment)
+		_, next, rows, err = g.parked(ctx, &proto.Parked{Topic: q.Topic, Group: q.Group, Filter: q.Filter, Max: q.Max - len(page), From: next}, "list", q.Deployment)
 		for i := range rows {
 			size += len(rows[i].Delivery.Body)
 		}

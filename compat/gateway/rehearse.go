@@ -13,6 +13,7 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
@@ -85,7 +86,8 @@ var rehearsalSteps = []struct {
 	}},
 	{"receive", func(r *rehearsal) {
 		id := r.publish(proto.NewMessage{})
-		r.check(len(r.query(proto.QueryPeek).Messages) == 1, "a peek did not show the message")
+		page := r.query(query.Peek{Topic: r.topic, Group: scratchName, Max: 10})
+		r.check(len(page.Messages) == 1, "a peek did not show the message")
 		r.receive(time.Minute)
 		r.byID(id, errs.LeasedElsewhere)
 		r.byID(r.publish(proto.NewMessage{}), errs.OK)
@@ -112,7 +114,8 @@ var rehearsalSteps = []struct {
 		r.publish(proto.NewMessage{})
 		r.receive(briefly)
 		r.settle(r.receive(time.Minute), proto.Release, 0)
-		r.check(len(r.query(proto.QueryParked).Parked) == 1, "the dead letter was not listed")
+		page := r.query(query.DeadLetters{Topic: r.topic, Group: scratchName, Max: 10})
+		r.check(len(page.Parked) == 1, "the dead letter was not listed")
 		r.propose(&proto.Parked{Topic: r.topic, Group: scratchName, Op: proto.Redrive, Max: 1}, errs.OK, 0)
 		r.receive(time.Minute)
 	}},
@@ -147,9 +150,9 @@ func (r *rehearsal) propose(c proto.Command, want errs.Code, wait time.Duration)
 	return reply
 }
 
-func (r *rehearsal) query(kind proto.QueryKind) (a proto.Answer) {
+func (r *rehearsal) query[A any, R query.Request[A]](q R) (a A) {
 	if r.err == nil {
-		a, r.err = r.g.Query(r.ctx, proto.Query{Kind: kind, Topic: r.topic, Group: scratchName, Max: 10})
+		a, r.err = query.Read(r.ctx, r.g, q)
 	}
 	return a
 }

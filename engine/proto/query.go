@@ -3,84 +3,53 @@ package proto
 import (
 	"math"
 	"time"
-
-	"tercet.dev/tercet/engine/proto/inventory"
-	"tercet.dev/tercet/engine/proto/seal"
 )
 
-// DrainNone is the Query.DrainRate of a group that is not consuming at all.
+// DrainNone is the DrainRate of a group that is not consuming at all.
 const DrainNone = math.MaxUint64
 
-// Query is a read of the applied state. It can be encoded, since a follower passes it to the leader.
+// Query is the packed form of a read, which a follower sends to the leader. Package query has a typed request for each
+// kind, and says what the shared fields mean in it. Only the fields with a comment are set by code that passes a
+// query on.
 type Query struct {
-	Kind         QueryKind
-	Topic, Group string
-	// Max limits the number of items in the answer; 0 means one. In a query about Valkey keys, a nonzero Max instead makes a read that
-	// needs too much work fail with errs.ReplyTooLarge. In QueryStreamRange, QueryStreamRead and QueryPendingRange, a Max above 4 Mi
-	// replaces 4 MiB as the size at which the answer is cut.
-	Max int
-	// From is the first offset for QueryBrowse. For QueryDelayedOf it is Answer.Next of the previous page.
-	From uint64
-	// After is the name after which QueryTopics and QueryGroups start. For QueryDue it is the previous Answer.Last.
-	After string
-	// ID is the message of QueryMessage, QueryTimeline, QueryVerify and QueryLocate.
-	ID MessageID
-	// Deployment restricts QueryPeek, QueryMessage and QueryGroup.
-	Deployment string
+	Kind QueryKind
 	// Now is the caller's cluster time. The last applied entry's time is used if it is later.
 	Now int64
-	// Table and Key select the replicated configuration values for QueryDocuments.
-	Table, Key string
-	// Filter restricts QueryBrowse and QueryDelayed, Parked restricts QueryParked.
-	Filter MessageFilter
-	Parked ParkedFilter
-	// DrainRate is the group's rate of first deliveries, in messages per 1000 seconds, or DrainNone. If it is set, QueryGroup estimates
-	// GroupInfo.Expiring.
-	DrainRate uint64
-	// Wait is how long a QueryStreamRead that finds nothing blocks on the leader. The caller does the waiting, not the engine. When it is
-	// set, a stream that was replaced by another type of key counts as empty.
+	// In a query of Valkey keys, a nonzero Max makes a read that needs too much work fail with errs.ReplyTooLarge. In
+	// QueryStreamRange, QueryStreamRead and QueryPendingRange, a Max above 4 Mi replaces 4 MiB as the size at which
+	// the answer is cut. The last then has its length in Answer.Stream.Count, unless it was cut.
+	Max int
+	// Wait is how long a QueryStreamRead that finds nothing blocks on the leader. The caller does the waiting, not
+	// the engine. When it is set, a stream that was replaced by another type of key counts as empty.
 	Wait time.Duration
-	// Stream holds the additional arguments of stream and key queries.
-	Stream *StreamQuery
-	// DB is the database of QueryCall, QueryScan, QueryDBSize and QueryRandomKey. It must be 0 below feature level 3.
-	DB uint8
-	// Seal holds the arguments of QuerySeal, and Inventory those of QueryDeployments and QueryOverlap. Either may be nil.
-	Seal      *seal.Request
-	Inventory *inventory.Request
+
+	Topic, Group, Deployment string
+	Table, Key, After        string
+	From, DrainRate          uint64
+	ID                       MessageID
+	Filter                   MessageFilter
+	Parked                   ParkedFilter
+	Stream                   *StreamQuery
+	DB                       uint8
 }
 
-// Answer is the result of a Query. Which fields are set depends on the query's kind.
+// Answer is the packed form of a query's result. Package query unpacks it.
 type Answer struct {
-	// Messages have their payloads loaded. Their receipts have epoch 0 in a peek, and are unset in a browse.
-	Messages []Delivery
-	Topics   []TopicInfo
-	Groups   []GroupInfo
-	// Next is the offset at which a truncated browse continues, or 0 at the end. For QueryDue it is the milliseconds until the next timer
-	// plus 1, or 0 if there is none.
-	Next uint64
-	// More is set if a list was truncated. Query again with After set to its last name.
-	More bool
-	// Documents (configuration values) answer QueryDocuments, Parked (dead letters) QueryParked, and Timeline QueryTimeline.
+	Messages  []Delivery
+	Topics    []TopicInfo
+	Groups    []GroupInfo
 	Documents []StoredDocument
 	Parked    []ParkedMessage
+	Keys      []GroupKey
 	Timeline  *Timeline
-	// Last is the After for the next page of a QueryDelayed, if More is set. For QueryDue, pass it as After in follow-up queries so that
-	// they count leases from the same start time.
-	Last string
-	// Refusal is the error result that a ReceiveID would get, for QueryMessage and QueryGroupLimit. It is nil on success.
-	Refusal *Result
-	// Stream is the answer to stream and key queries.
-	Stream *StreamAnswer
-	// Keys is the answer to QueryGroupKeys.
-	Keys []GroupKey
+	Refusal   *Result
+	Stream    *StreamAnswer
+	Next      uint64
+	More      bool
+	Last      string
 	// Lapsed is the latest expiry, in key time, that a read of keys found to have passed, or 0. An
 	// entry with an earlier timestamp can still extend that key's life. It is not encoded.
 	Lapsed int64
-	// Seal answers QuerySeal, and Inventory QueryDeployments and QueryOverlap.
-	Seal      *seal.State
-	Inventory *inventory.Page
-	// Restorable says, for each group of a QueryBacklogs, whether it has no application and has set messages aside.
-	Restorable []bool
 }
 
 // TopicInfo describes a topic.
@@ -126,13 +95,13 @@ type GroupInfo struct {
 	CountMax int64
 	// Parked counts the dead letters. They are not included in Unsettled.
 	Parked int
-	// Expiring estimates how many undelivered messages will expire before the group reaches them at Query.DrainRate. It is 0 if no rate was
+	// Expiring estimates how many undelivered messages will expire before the group reaches them at the query's DrainRate. It is 0 if no rate was
 	// given, and omits deployments that the group does not receive.
 	Expiring uint64
 	// Settings are the effective settings. Layers is nil unless the group has an override from push subscriptions.
 	Settings GroupSettings
 	Layers   *SettingsLayers
-	// Lost counts the messages that left the group unacknowledged, in all deployments regardless of Query.Deployment.
+	// Lost counts the messages that left the group unacknowledged, in all deployments regardless of the query's.
 	Lost Lost
 	// LostAt is the approximate time, in Unix ms, of the group's last message loss that no operator requested. It is 0 if this node has
 	// seen none since it started.

@@ -8,17 +8,11 @@ const (
 )
 
 // AppendQuery appends the encoding of q, which a follower sends to the leader.
-func AppendQuery(b []byte, q *Query) []byte {
-	if q.Seal != nil || q.Inventory != nil {
-		packed := packQuery(*q)
-		return packed.layout(coder{b: b}).b
-	}
-	return q.layout(coder{b: b}).b
-}
+func AppendQuery(b []byte, q *Query) []byte { return q.layout(coder{b: b}).b }
 
 // DecodeQuery decodes what AppendQuery wrote.
 func DecodeQuery(b []byte) (q Query, err error) {
-	if f := q.layout(decoder(NewReader(b))); !f.done() || unpackQuery(&q) != nil {
+	if f := q.layout(decoder(NewReader(b))); !f.done() {
 		return Query{}, ErrMalformed
 	}
 	return q, nil
@@ -36,24 +30,9 @@ func (q *Query) layout(f coder) coder {
 }
 
 // AppendAnswer appends the encoding of a, which the leader sends back to a follower.
-func AppendAnswer(b []byte, a *Answer) []byte {
-	if a.Seal != nil || a.Inventory != nil || a.Restorable != nil {
-		packed := packAnswer(*a)
-		return packed.layout(coder{b: b}).b
-	}
-	return a.layout(coder{b: b}).b
-}
+func AppendAnswer(b []byte, a *Answer) []byte { return a.layout(coder{b: b}).b }
 
-// DecodeAnswerTo decodes what AppendAnswer wrote in response to q. Bodies point into b.
-func DecodeAnswerTo(q *Query, b []byte) (Answer, error) {
-	a, err := DecodeAnswer(b)
-	if err != nil || unpackAnswer(q, &a) != nil {
-		return Answer{}, ErrMalformed
-	}
-	return a, nil
-}
-
-// DecodeAnswer is DecodeAnswerTo without the fields whose encoding depends on the query: Seal, Inventory and Restorable.
+// DecodeAnswer decodes what AppendAnswer wrote. Bodies point into b.
 func DecodeAnswer(b []byte) (a Answer, err error) {
 	if f := a.layout(decoder(NewReader(b))); !f.done() {
 		return Answer{}, ErrMalformed

@@ -6,24 +6,20 @@ import (
 	"tercet.dev/tercet/engine/kv"
 )
 
-// StreamQuery is the part of a Query that stream and key queries need.
+// StreamQuery is the part of a Query that only stream and key queries have. Package query packs it.
 type StreamQuery struct {
-	Consumer   string
-	Start, End StreamID
-	Reverse    bool
-	// Count limits the entries per stream. For QueryStreamRead, Total limits the entries of all streams and Size the reply's bytes. 0 means
-	// no limit.
+	Consumer           string
+	Start, End         StreamID
+	Reverse            bool
 	Count, Total, Size uint64
 	MinIdle            int64 // milliseconds
 	Full               bool
 	Streams            []StreamPosition
 	Keys               []string
-	// Cursor and Match belong to QueryScan: Match is a glob pattern, empty for all; Type is the name of a KeyType, or empty.
-	Cursor uint64
-	Match  string
-	Type   string
-	// Entries are those of a page of a StreamRest, for QueryStreamRest.
-	Entries []StreamEntry
+	Cursor             uint64
+	Match              string
+	Type               string
+	Entries            []StreamEntry
 }
 
 func (q *StreamQuery) layout(f coder) coder {
@@ -36,7 +32,7 @@ func (q *StreamQuery) layout(f coder) coder {
 	return list(f, &q.Streams, 4, (*StreamPosition).layout).texts(&q.Keys).uvarint(&q.Cursor).text(&q.Match, &q.Type)
 }
 
-// StreamAnswer is the result of a stream or key query.
+// StreamAnswer is the part of an Answer that only stream and key queries have.
 type StreamAnswer struct {
 	Reads   []StreamRead
 	Count   uint64

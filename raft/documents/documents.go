@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/raft/access"
@@ -24,9 +25,9 @@ func Linearizable(ctx context.Context, n Node) Query {
 }
 
 // Read returns the documents of a table in key order, or the one with the key if that is not empty.
-func Read(query Query, table, key string) (all []proto.StoredDocument, err error) {
-	for q := (proto.Query{Kind: proto.QueryDocuments, Table: table, Key: key, Max: 1000}); ; q.After = all[len(all)-1].Key {
-		a, err := query(q)
+func Read(read Query, table, key string) (all []proto.StoredDocument, err error) {
+	for q := (query.Documents{Table: table, Key: key, Max: query.PageMax}); ; q.After = all[len(all)-1].Key {
+		a, err := query.With(read, q)
 		all = append(all, a.Documents...)
 		if err != nil || !a.More || len(a.Documents) == 0 {
 			return all, err

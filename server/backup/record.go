@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/raft/documents"
@@ -29,13 +30,13 @@ const leaderTimeout = time.Second
 type record struct{ node *raft.Node }
 
 // last returns the record, or nil. A restored cluster ignores the record of the original.
-func (r record) last(query documents.Query) (*api.BackupRecord, error) {
-	answer, err := query(proto.Query{Kind: proto.QueryDocuments, Table: recordTable, Key: recordKey, Max: 1})
-	if err != nil || len(answer.Documents) == 0 {
+func (r record) last(read documents.Query) (*api.BackupRecord, error) {
+	stored, err := query.With(read, query.Document{Table: recordTable, Key: recordKey})
+	if stored == nil {
 		return nil, err
 	}
 	last := new(api.BackupRecord)
-	if err := json.Unmarshal(answer.Documents[0].Value, last); err != nil || last.ClusterID != r.node.Status().ClusterID {
+	if err := json.Unmarshal(stored.Value, last); err != nil || last.ClusterID != r.node.Status().ClusterID {
 		return nil, err
 	}
 	return last, nil

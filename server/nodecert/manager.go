@@ -18,6 +18,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/raft"
@@ -377,16 +378,11 @@ func storedOf(ctx context.Context, b Backend) (*held, error) {
 
 // document reads one document; nil if there is none.
 func document(ctx context.Context, b Backend, table, key string) (*proto.StoredDocument, error) {
-	answer, err := b.Query(ctx, proto.Query{Kind: proto.QueryDocuments, Table: table, Key: key, Max: 1})
-	if err != nil {
+	d, err := query.Read(ctx, b, query.Document{Table: table, Key: key})
+	if d == nil || d.Key != key { // an empty key finds the table's first document
 		return nil, err
 	}
-	for i := range answer.Documents {
-		if d := &answer.Documents[i]; d.Key == key {
-			return d, nil
-		}
-	}
-	return nil, nil //nolint:nilnil // no document is no error
+	return d, nil
 }
 
 // propose writes or deletes a document. A result that refuses the command is an error with the result's code.

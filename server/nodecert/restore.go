@@ -6,17 +6,18 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/wal/disk"
 )
 
 // IssueFromState writes a node certificate into a restored data directory, signed by the CA in the restored state. No member
 // exists yet that could sign it. It does nothing if the state holds no CA.
 func IssueFromState(dir, name string, e *engine.Engine) error {
-	answer, err := e.Query(proto.Query{Kind: proto.QueryDocuments, Table: authorityTable, Key: authorityKey, Max: 1})
-	if err != nil || len(answer.Documents) == 0 {
+	stored, err := query.With(e.Query, query.Document{Table: authorityTable, Key: authorityKey})
+	if stored == nil {
 		return err
 	}
-	h, err := decodeHeld(answer.Documents[0].Value)
+	h, err := decodeHeld(stored.Value)
 	if err != nil {
 		return err
 	}

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
-	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 )
 
 // snapshotOf returns a running subscription's state. An otherwise working subscription is reported as "blocked" while a limit stops
@@ -26,7 +26,7 @@ func (d *Dispatcher) blockedBy(f *runner) string {
 	}
 	first := ""
 	for _, l := range d.workersOf(f) {
-		if a, err := l.peek(proto.QueryGroupLimit); err == nil && a.Refusal != nil && (first == "" || l.topic < first) {
+		if a, err := query.With(d.backend.StaleQuery, l.limitQuery()); err == nil && a.Refusal != nil && (first == "" || l.topic < first) {
 			first = l.topic
 		}
 	}

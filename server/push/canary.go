@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
@@ -138,11 +139,11 @@ func (c *canaries) candidates() map[*topicWorker]*candidate {
 		if !l.configured.Load() || l.room() <= 0 {
 			continue
 		}
-		a, err := l.peek(proto.QueryNewestUndelivered)
-		if err != nil || a.Timeline == nil {
+		a, err := query.With(c.d.backend.StaleQuery, query.NewestUndelivered(l.limitQuery()))
+		if err != nil || a.Newest == nil {
 			continue
 		}
-		if m := candidateOf(l, &a.Timeline.Message, nil); newest[l] == nil || m.offset > newest[l].offset {
+		if m := candidateOf(l, a.Newest, nil); newest[l] == nil || m.offset > newest[l].offset {
 			newest[l] = m
 		}
 	}
@@ -189,11 +190,8 @@ func (d *Dispatcher) workersOf(f *runner) []*topicWorker {
 	return slices.Collect(maps.Values(f.workers))
 }
 
-// peek queries the worker's group in the leader's local state. It skips the quorum check, because the result is only a hint and a
-// subscription may have thousands of workers.
-func (l *topicWorker) peek(kind proto.QueryKind) (proto.Answer, error) {
-	q := proto.Query{Kind: kind, Topic: l.topic, Group: l.runner.sub.Group, Deployment: l.runner.sub.Deployment}
-	return l.d.backend.StaleQuery(q)
+func (l *topicWorker) limitQuery() query.GroupLimit {
+	return query.GroupLimit{Topic: l.topic, Group: l.runner.sub.Group, Deployment: l.runner.sub.Deployment}
 }
 
 // canaryState is an endpoint's state for test pushes (canaries), guarded by the endpoint's mutex.

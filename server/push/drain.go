@@ -9,8 +9,8 @@ import (
 	"strings"
 	"sync"
 
-	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/inventory"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -75,22 +75,18 @@ func (v *survey) count(ctx context.Context, deployment string, groups []wire.Dra
 // countGroup counts delayed messages first, so that one that becomes visible meanwhile is counted
 // twice instead of missed.
 func countGroup(ctx context.Context, b Backend, deployment string, g *wire.DrainGroup) error {
-	q := proto.Query{Kind: proto.QueryDelayedOf, Topic: g.Topic, Group: g.ConsumerGroup, Deployment: deployment, Max: 1}
+	q := query.DelayedCount{Topic: g.Topic, Group: g.ConsumerGroup, Deployment: deployment}
 	for more := true; more; more = q.From != 0 {
-		a, err := b.Query(ctx, q)
+		page, err := query.Read(ctx, b, q)
 		if err != nil {
 			return err
 		}
-		for i := range a.Topics {
-			g.Delayed += a.Topics[i].Delayed
-		}
-		q.From = a.Next
+		g.Delayed, q.From = g.Delayed+page.Count, page.Next
 	}
-	q.Kind = proto.QueryGroup
-	a, err := b.Query(ctx, q)
-	if len(a.Groups) > 0 {
-		g.Ready, g.Unsettled, g.Parked = a.Groups[0].Ready, uint64(a.Groups[0].Unsettled), uint64(a.Groups[0].Parked)
-		g.ParkedUndelivered = uint64(a.Groups[0].ParkedUndelivered)
+	info, err := query.Read(ctx, b, query.Group{Topic: g.Topic, Group: g.ConsumerGroup, Deployment: deployment})
+	if err == nil {
+		g.Ready, g.Unsettled, g.Parked = info.Ready, uint64(info.Unsettled), uint64(info.Parked)
+		g.ParkedUndelivered = uint64(info.ParkedUndelivered)
 	}
 	return err
 }
@@ -187,7 +183,7 @@ const abandonedSubject = "push abandoned"
 func (d *Dispatcher) answerAbandoned([]byte) (answer []byte, _ error) {
 	ctx, cancel := context.WithTimeout(d.life, askTimeout)
 	defer cancel()
-	groups, err := listGroups(ctx, d.backend, proto.Query{Kind: proto.QueryAbandonedGroups})
+	groups, err := listGroups[query.AbandonedGroups](ctx, d.backend)
 	for i := range groups {
 		answer = fmt.Appendf(answer, "%s/%s ", groups[i].Topic, groups[i].Name)
 	}

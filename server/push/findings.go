@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server"
@@ -97,7 +98,7 @@ func decodePlan(call *server.Call) (*wire.PlanRequest, error) {
 func (d *Dispatcher) planRedrive(ctx context.Context, step *proto.Parked, first bool) (findings []wire.Finding) {
 	read := d.newPlanReader(ctx)
 	routing := read.catalog().routing(nil)
-	q := proto.Query{Kind: proto.QueryParked, Topic: step.Topic, Group: step.Group, Parked: step.Filter, From: step.From, Max: step.Max}
+	q := query.DeadLetters{Topic: step.Topic, Group: step.Group, Filter: step.Filter, From: step.From, Max: step.Max}
 	if !routing.Outdated(step.Topic, step.Group) {
 		// Only a dead letter without a subscription matters, and the engine finds that without loading the others.
 		q.Deployment = settings.Unpinned

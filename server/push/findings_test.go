@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/inventory"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server/wire"
@@ -17,7 +17,9 @@ type threePages struct{ *raft.Node }
 
 func (b threePages) Query(ctx context.Context, q proto.Query) (proto.Answer, error) {
 	if q.Kind == proto.QueryOverlap {
-		return proto.Answer{Inventory: &inventory.Page{Overlap: 1}, Next: (q.From + 1) % 3}, nil
+		return query.Serve(&q, func(r query.Overlap) (query.Count, error) {
+			return query.Count{Count: 1, Next: (r.From + 1) % 3}, nil
+		})
 	}
 	return b.Node.Query(ctx, q)
 }

@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 )
@@ -84,9 +85,9 @@ func (c groupChange) ensure(ctx context.Context, d *Dispatcher) error {
 
 // groupOf returns a group, nil if there is none.
 func groupOf(ctx context.Context, b Backend, key groupKey) (*proto.GroupInfo, error) {
-	a, err := b.Query(ctx, proto.Query{Kind: proto.QueryGroup, Topic: key.topic, Group: key.group, Max: 1})
-	if len(a.Groups) > 0 {
-		return &a.Groups[0], nil
+	g, err := query.Read(ctx, b, query.Group{Topic: key.topic, Group: key.group})
+	if err == nil {
+		return &g, nil
 	}
 	if missing(err) {
 		err = nil
@@ -97,7 +98,7 @@ func groupOf(ctx context.Context, b Backend, key groupKey) (*proto.GroupInfo, er
 // syncOverrides updates the groups' rosters, and removes the settings of subscriptions that are gone, which
 // an interrupted change can leave behind. The plan must cover all subscriptions.
 func (d *Dispatcher) syncOverrides(ctx context.Context, p *plan) error {
-	groups, err := listGroups(ctx, d.backend, proto.Query{Kind: proto.QueryOverriddenGroups})
+	groups, err := listGroups[query.OverriddenGroups](ctx, d.backend)
 	if err != nil {
 		return err
 	}
@@ -113,14 +114,16 @@ func (d *Dispatcher) syncOverrides(ctx context.Context, p *plan) error {
 }
 
 // listGroups returns all pages of a query for this cell's groups that have or had an override.
-func listGroups(ctx context.Context, b Backend, q proto.Query) (groups []proto.GroupInfo, _ error) {
-	q.Max = pageMax
-	for more := true; more; {
-		a, err := b.Query(ctx, q)
+func listGroups[R interface {
+	query.OverriddenGroups | query.AbandonedGroups
+	query.Request[query.GroupScan]
+}](ctx context.Context, b Backend) (groups []proto.GroupInfo, _ error) {
+	for q, more := (query.OverriddenGroups{Max: pageMax}), true; more; more = q.From != 0 {
+		page, err := query.Read(ctx, b, R(q))
 		if err != nil {
 			return nil, err
 		}
-		groups, q.From, more = append(groups, a.Groups...), a.Next, a.More
+		groups, q.From = append(groups, page.Groups...), page.Next
 	}
 	return groups, nil
 }

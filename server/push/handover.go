@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/internal/application"
@@ -133,13 +134,13 @@ const redriveReserve = 2 * time.Second
 
 // redrive redrives one deployment's dead letters in a group.
 func (d *Dispatcher) redrive(ctx context.Context, g wire.DrainGroup, deployment string, out *wire.HandOverResult) error {
-	b, q := d.allCells(), proto.Query{Kind: proto.QueryParked, Topic: g.Topic, Group: g.ConsumerGroup, Max: pageMax}
+	b, q := d.allCells(), query.DeadLetters{Topic: g.Topic, Group: g.ConsumerGroup, Max: pageMax}
 	for more := g.Parked > 0; more; more = q.From != 0 {
 		if until, limited := ctx.Deadline(); limited && time.Until(until) < redriveReserve && out.Redriven > 0 {
 			out.More = true
 			return nil
 		}
-		a, err := b.Query(ctx, q)
+		a, err := query.Read(ctx, b, q)
 		if err != nil {
 			return err
 		}

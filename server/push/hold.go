@@ -6,7 +6,7 @@ import (
 	"strings"
 	"sync"
 
-	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
@@ -65,7 +65,7 @@ func (h *holdCheck) check(ctx context.Context, topic, group, deployment string) 
 		}
 		// A publisher may lease its message in an existing group that has no push subscription, because such a group's consumers poll.
 		if !subscribed {
-			_, err := h.cells.QueryAll(ctx, proto.Query{Kind: proto.QueryGroup, Topic: topic, Group: group})
+			_, err := query.Read(ctx, allCells{cells: h.cells}, query.Group{Topic: topic, Group: group})
 			if !missing(err) {
 				return err
 			}

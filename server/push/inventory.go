@@ -6,8 +6,8 @@ import (
 	"encoding/json"
 	"slices"
 
-	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/inventory"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/server/internal/application"
 	"tercet.dev/tercet/server/wire"
 )
@@ -18,15 +18,14 @@ const inventorySubject = "push census"
 // inventoryHere takes an inventory of this cell.
 func (d *Dispatcher) inventoryHere(ctx context.Context, r inventory.Request) (all *inventory.Page, _ error) {
 	for {
-		a, err := d.backend.Query(ctx, proto.Query{Kind: proto.QueryDeployments, Inventory: &r})
+		page, err := query.Read(ctx, d.backend, query.Deployments{Request: r})
 		if err != nil {
 			return nil, err
 		}
-		page := a.Inventory
 		if all == nil {
-			all = page
+			all = &page
 		} else {
-			all.Add(page)
+			all.Add(&page)
 		}
 		r.After = page.Next
 		if r.After == "" {

@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/inventory"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/wire"
@@ -75,8 +76,8 @@ func (r *planReader) schedules() []wire.PlanSchedule {
 	return attempt(r, func(ctx context.Context, _ Backend) ([]wire.PlanSchedule, error) { return r.d.schedules(ctx) })
 }
 
-func (r *planReader) query(q proto.Query) proto.Answer {
-	return attempt(r, func(ctx context.Context, b Backend) (proto.Answer, error) { return b.Query(ctx, q) })
+func (r *planReader) query[A any, R query.Request[A]](q R) A {
+	return attempt(r, func(ctx context.Context, b Backend) (A, error) { return query.Read(ctx, b, q) })
 }
 
 func (r *planReader) Topics(pattern string) []string {
@@ -87,11 +88,11 @@ func (r *planReader) Topics(pattern string) []string {
 }
 
 func (r *planReader) Group(topic, group, deployment string) *proto.GroupInfo {
-	a := r.query(proto.Query{Kind: proto.QueryGroup, Topic: topic, Group: group, Deployment: cmp.Or(deployment, settings.Unpinned)})
-	if len(a.Groups) == 0 {
+	g := r.query(query.Group{Topic: topic, Group: group, Deployment: cmp.Or(deployment, settings.Unpinned)})
+	if g.Topic == "" {
 		return nil
 	}
-	return &a.Groups[0]
+	return &g
 }
 
 func (r *planReader) Left(topic, group, deployment string) wire.DrainGroup {
@@ -103,12 +104,8 @@ func (r *planReader) Left(topic, group, deployment string) wire.DrainGroup {
 }
 
 func (r *planReader) Overlap(topic, group, deployment string, o inventory.Overlap, from uint64) (count, next uint64) {
-	a := r.query(proto.Query{Kind: proto.QueryOverlap, Topic: topic, Group: group, Deployment: deployment, From: from,
-		Inventory: &inventory.Request{Overlap: &o}})
-	if a.Inventory == nil {
-		return 0, 0
-	}
-	return a.Inventory.Overlap, a.Next
+	page := r.query(query.Overlap{Topic: topic, Group: group, Deployment: deployment, Overlap: o, From: from})
+	return page.Count, page.Next
 }
 
 func (r *planReader) Unfinished(deployments []string) map[string][]inventory.Group {

@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/sys/pause"
@@ -122,7 +123,7 @@ const notReceived = "responded without receiving the message by ID"
 // releaseIfPostponed releases a message for the rest of its lease if the handler asked for a later delivery. The SDK asks by extending the lease, which
 // would occupy a concurrency slot while no handler is running. The release also records the handler's error.
 func (p *push) releaseIfPostponed(handlerError string) {
-	if a, err := p.peekLease(); err == nil && a.Timeline == nil {
+	if l, err := p.peekLease(); err == nil && !l.Found {
 		return // acknowledged, as usual
 	}
 	if e := p.worker.resolve(); e.MaxConcurrency == 0 && e.KeyConcurrency == 0 && handlerError == "" && !p.final {
@@ -139,12 +140,12 @@ func (p *push) releaseIfPostponed(handlerError string) {
 // has expired, or the query failed.
 func (p *push) currentLease() (r proto.Receipt, left time.Duration, ok bool) {
 	r = p.delivery.Receipt
-	a, err := p.queryLease()
-	if err != nil || a.Next == 0 || a.Timeline.Groups[0].Count != p.delivery.Count {
+	l, err := p.queryLease()
+	if err != nil || l.Epoch == 0 || l.Count != p.delivery.Count {
 		return r, 0, false
 	}
-	r.Epoch = a.Next
-	return r, time.Duration(a.Timeline.Groups[0].LeasedUntil-a.Timeline.VisibleAt) * time.Millisecond, true
+	r.Epoch = l.Epoch
+	return r, time.Duration(l.LeasedUntil-l.Now) * time.Millisecond, true
 }
 
 // extensionSlack is how far a lease's end may differ from the one that the push last set, before the difference is taken for an extension
@@ -167,20 +168,19 @@ func (p *push) leaseHolder() leaseHolder {
 	if p.d.life.Err() != nil {
 		return holderUnknown
 	}
-	a, err := p.queryLease()
+	l, err := p.queryLease()
 	switch {
-	case err != nil, a.Timeline == nil && (p.ticket.hasStalled() || !p.acknowledged()):
+	case err != nil, !l.Found && (p.ticket.hasStalled() || !p.acknowledged()):
 		return holderUnknown
-	case a.Timeline == nil:
+	case !l.Found:
 		return heldByHandler
 	}
-	l := a.Timeline.Groups[0]
 	switch {
-	case a.Next == 0 || l.Count != p.delivery.Count:
+	case l.Epoch == 0 || l.Count != p.delivery.Count:
 		return holderUnknown
 	case l.State == proto.StateParked: // the last lease has expired, and a late result still counts
 		return holderUnknown
-	case a.Next != p.delivery.Receipt.Epoch:
+	case l.Epoch != p.delivery.Receipt.Epoch:
 		return heldByHandler
 	case p.routing:
 		return heldByPush
@@ -196,8 +196,8 @@ func (p *push) leaseHolder() leaseHolder {
 func (p *push) acknowledged() bool {
 	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
-	a, err := p.d.backend.Query(ctx, proto.Query{Kind: proto.QueryTimeline, Topic: p.topic, ID: p.delivery.ID.Original(), Max: 1})
-	return err == nil && a.Timeline != nil && slices.ContainsFunc(a.Timeline.Groups, func(g proto.GroupTimeline) bool {
+	t, err := query.Read(ctx, p.d.backend, query.Timeline{Topic: p.topic, ID: p.delivery.ID.Original()})
+	return err == nil && slices.ContainsFunc(t.Groups, func(g proto.GroupTimeline) bool {
 		return g.Group == p.runner.sub.Group && g.State == proto.StateAcknowledged
 	})
 }
@@ -207,31 +207,31 @@ func (p *push) handlerRunning() bool { return p.leaseHolder() != heldByPush }
 
 // leaseEnded reports whether the push is known to have lost its lease.
 func (p *push) leaseEnded() bool {
-	a, err := p.peekLease()
-	if err == nil && leaseCancelled(&a) {
+	l, err := p.peekLease()
+	if err == nil && l.State == proto.StateCancelled {
 		p.abandon()
 		return true
 	}
-	return missing(err) || err == nil && (a.Next != p.delivery.Receipt.Epoch || a.Timeline.Groups[0].State == proto.StateParked)
+	return missing(err) || err == nil && (l.Epoch != p.delivery.Receipt.Epoch || l.State == proto.StateParked)
 }
 
 // queryLease queries the message's current lease.
-func (p *push) queryLease() (proto.Answer, error) {
+func (p *push) queryLease() (query.LeaseState, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
-	return p.d.backend.Query(ctx, p.leaseQuery())
+	return query.Read(ctx, p.d.backend, p.leaseQuery())
 }
 
 // peekLease is queryLease without the quorum check while this node leads. Its state then has every change that it has confirmed.
-func (p *push) peekLease() (proto.Answer, error) {
+func (p *push) peekLease() (query.LeaseState, error) {
 	if _, leading := p.d.backend.Leading(); leading {
-		return p.d.backend.StaleQuery(p.leaseQuery())
+		return query.With(p.d.backend.StaleQuery, p.leaseQuery())
 	}
 	return p.queryLease()
 }
 
-func (p *push) leaseQuery() proto.Query {
-	return proto.Query{Kind: proto.QueryGrant, Topic: p.topic, Group: p.runner.sub.Group, From: p.delivery.Receipt.Offset}
+func (p *push) leaseQuery() query.Lease {
+	return query.Lease{Topic: p.topic, Group: p.runner.sub.Group, Offset: p.delivery.Receipt.Offset}
 }
 
 // waitForSlot waits for a concurrency slot, extending the lease meanwhile, and reports whether to send the request. If the subscription changes,
@@ -383,22 +383,21 @@ const stallCheckLead = time.Second
 // lease is about to expire without an extension, or a message pushed without its body was never fetched. The request itself keeps running.
 func (p *push) watchForStall(ctx context.Context, routing bool) {
 	for {
-		a, err := p.queryLease()
+		l, err := p.queryLease()
 		left := p.lease() / 3 // time until the next check, if the query fails
 		if err == nil {
-			if a.Timeline == nil {
+			if !l.Found {
 				if end := p.delivery.ExpiresAt; end > p.begun.UnixMilli() && end <= time.Now().UnixMilli() {
 					break // the message has expired
 				}
 				p.ticket.handlerStarted() // a handler has settled the message
 				return
 			}
-			if leaseCancelled(&a) {
+			if l.State == proto.StateCancelled {
 				return // closeIfCancelled ends the request
 			}
-			l := a.Timeline.Groups[0]
-			left = time.Duration(l.LeasedUntil-a.Timeline.VisibleAt)*time.Millisecond - stallCheckLead
-			if left <= 0 || l.Count != p.delivery.Count || routing && a.Next == p.delivery.Receipt.Epoch {
+			left = time.Duration(l.LeasedUntil-l.Now)*time.Millisecond - stallCheckLead
+			if left <= 0 || l.Count != p.delivery.Count || routing && l.Epoch == p.delivery.Receipt.Epoch {
 				break
 			}
 			if left > extensionSlack {

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/access/need"
@@ -292,8 +292,8 @@ func (d *Dispatcher) begun(ctx context.Context) bool {
 	}
 	d.mu.Unlock()
 	for _, l := range starting {
-		a, err := d.backend.Query(ctx, proto.Query{Kind: proto.QueryDue, Topic: l.topic, Group: l.runner.sub.Group, Deployment: l.runner.sub.Deployment})
-		if err != nil || !a.More {
+		q := query.Awaited{Topic: l.topic, Group: l.runner.sub.Group, Deployment: l.runner.sub.Deployment}
+		if awaited, err := query.Read(ctx, d.backend, q); err != nil || !awaited {
 			return false
 		}
 		l.begun.Store(true)

@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/internal/request"
@@ -246,7 +247,7 @@ func planFor(subs []*Subscription, names []string) *plan {
 // List returns up to limit subscriptions with IDs above after, in order. Their states are set only on the leader.
 func (d *Dispatcher) List(ctx context.Context, after string, limit int) (wire.Subscriptions, error) {
 	out := wire.Subscriptions{Subscriptions: []wire.Subscription{}}
-	a, err := d.backend.Query(ctx, proto.Query{Kind: proto.QueryDocuments, Table: Table, After: after, Max: limit})
+	a, err := query.Read(ctx, d.backend, query.Documents{Table: Table, After: after, Max: limit})
 	if err != nil {
 		return out, err
 	}

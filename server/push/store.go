@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
@@ -25,7 +26,7 @@ func load(ctx context.Context, b Backend) (*catalog, error) { return new(catalog
 // readTable returns the documents of Table, sorted by key.
 func readTable(ctx context.Context, b Backend) (docs []proto.StoredDocument, _ error) {
 	for after := ""; ; after = docs[len(docs)-1].Key {
-		a, err := b.Query(ctx, proto.Query{Kind: proto.QueryDocuments, Table: Table, After: after, Max: pageMax})
+		a, err := query.Read(ctx, b, query.Documents{Table: Table, After: after, Max: pageMax})
 		if err != nil {
 			return nil, err
 		}
@@ -58,11 +59,11 @@ func decode(doc *proto.StoredDocument) (*Subscription, error) {
 
 // find returns the subscription of this ID, nil for none.
 func find(ctx context.Context, b Backend, id string) (*Subscription, error) {
-	a, err := b.Query(ctx, proto.Query{Kind: proto.QueryDocuments, Table: Table, Key: id, Max: 1})
-	if err != nil || len(a.Documents) == 0 || strings.HasPrefix(id, recordPrefix) {
+	stored, err := query.Read(ctx, b, query.Document{Table: Table, Key: id})
+	if stored == nil || strings.HasPrefix(id, recordPrefix) {
 		return nil, err
 	}
-	return decode(&a.Documents[0])
+	return decode(stored)
 }
 
 // put stores a subscription if it is still at the revision it was read at (0: it must not exist).
@@ -112,7 +113,7 @@ func topics(ctx context.Context, b Backend, prefix string) ([]string, error) {
 		after = prefix[:len(prefix)-1] + string([]byte{prefix[len(prefix)-1] - 1, 0xff})
 	}
 	for {
-		a, err := b.Query(ctx, proto.Query{Kind: proto.QueryTopics, After: after, Max: pageMax})
+		a, err := query.Read(ctx, b, query.Topics{After: after, Max: pageMax})
 		if err != nil {
 			return nil, err
 		}

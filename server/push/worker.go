@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
@@ -210,10 +211,8 @@ type resolution struct {
 // resolve returns the settings in force for the worker's messages, and applies them to the endpoint.
 // It reads the group each time, because its own settings can change without the subscription.
 func (l *topicWorker) resolve() *settings.Effective {
-	var g *proto.GroupInfo
-	if a, _ := l.peek(proto.QueryGroupLimit); len(a.Groups) > 0 {
-		g = &a.Groups[0]
-	}
+	limit, _ := query.With(l.d.backend.StaleQuery, l.limitQuery())
+	g := limit.Group
 	r := l.resolved.Load()
 	if r == nil || g != nil && !reflect.DeepEqual(g, r.group) {
 		r = &resolution{l.runner.sub.effectiveIn(g), g}
@@ -241,8 +240,8 @@ func (l *topicWorker) exists() bool {
 	}
 	ctx, cancel := context.WithTimeout(l.ctx, commandTimeout)
 	defer cancel()
-	a, err := l.d.backend.Query(ctx, proto.Query{Kind: proto.QueryTopic, Topic: l.topic, Max: 1})
-	return errs.CodeOf(err) != errs.TopicNotFound && (err != nil || len(a.Topics) > 0)
+	_, err := query.Read(ctx, l.d.backend, query.Topic{Name: l.topic})
+	return errs.CodeOf(err) != errs.TopicNotFound
 }
 
 // startingMax bounds the workers that configure their groups at once. A new leader starts one for every subscribed topic, and

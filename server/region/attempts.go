@@ -8,9 +8,9 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/raft/documents"
 )
 
 // attemptsTable has the attempts of each neighbour.
@@ -34,20 +34,17 @@ type attempts struct {
 
 // loadAttempts reads the record. Without a valid one, all messages of the outbox count as sent.
 func (n *Neighbour) loadAttempts(ctx context.Context) (*attempts, error) {
-	query := documents.Linearizable(ctx, n.router.node)
-	var outbox proto.TopicInfo
-	if answer, err := query(proto.Query{Kind: proto.QueryTopic, Topic: n.Outbox()}); err == nil {
-		outbox = answer.Topics[0]
-	} else if errs.CodeOf(err) != errs.TopicNotFound {
+	outbox, err := query.Read(ctx, n.router.node, query.Topic{Name: n.Outbox()})
+	if err != nil && errs.CodeOf(err) != errs.TopicNotFound {
 		return nil, err
 	}
-	answer, err := query(proto.Query{Kind: proto.QueryDocuments, Table: attemptsTable, Key: n.Region})
+	stored, err := query.Read(ctx, n.router.node, query.Document{Table: attemptsTable, Key: n.Region})
 	if err != nil {
 		return nil, err
 	}
 	a, status := &attempts{Next: map[string]uint64{}}, n.router.node.Status()
-	if len(answer.Documents) > 0 {
-		a.stored = answer.Documents[0]
+	if stored != nil {
+		a.stored = *stored
 	}
 	if json.Unmarshal(a.stored.Value, a) != nil || a.ClusterID != status.ClusterID || a.Term != 0 {
 		a.Floor = outbox.Next

@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -150,19 +151,17 @@ type backlog struct {
 	oldestAt int64
 }
 
-func (n *Neighbour) backlog(query documents.Query) (backlog, error) {
-	answer, err := query(proto.Query{Kind: proto.QueryGroup, Topic: n.Outbox(), Group: Group})
+func (n *Neighbour) backlog(read documents.Query) (backlog, error) {
+	g, err := query.With(read, query.Group{Topic: n.Outbox(), Group: Group})
 	if err == nil {
-		g := &answer.Groups[0]
 		return backlog{true, int64(g.Ready) + int64(g.Unsettled), int64(g.Inflight), int64(g.Parked), g.OldestAt}, nil
 	}
 	// The leader creates the group shortly after the first message has created the topic.
-	answer, err = query(proto.Query{Kind: proto.QueryTopic, Topic: n.Outbox()})
+	t, err := query.With(read, query.Topic{Name: n.Outbox()})
 	if errs.CodeOf(err) == errs.TopicNotFound {
 		return backlog{}, nil
 	} else if err != nil {
 		return backlog{}, err
 	}
-	t := &answer.Topics[0]
 	return backlog{exists: true, waiting: int64(t.Next - t.First - t.Dead), oldestAt: t.OldestAt}, nil
 }

@@ -16,7 +16,7 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
@@ -183,12 +183,12 @@ func (n *Neighbour) loadedPolicy() (*Policy, *errs.Error) {
 
 // currentPolicy is loadedPolicy once this node has caught up with its cluster, which it has not just after a restart.
 func (n *Neighbour) currentPolicy(ctx context.Context) (*Policy, *errs.Error) {
-	answer, err := n.router.node.Query(ctx, proto.Query{Kind: proto.QueryDocuments, Table: n.policyTable(), Key: clusterKey})
+	stored, err := query.Read(ctx, n.router.node, query.Document{Table: n.policyTable(), Key: clusterKey})
 	if err != nil {
 		return nil, errs.From(err)
 	}
 	for {
-		if p, e := n.loadedPolicy(); e != nil || len(answer.Documents) == 0 || p.revision >= answer.Documents[0].Revision {
+		if p, e := n.loadedPolicy(); e != nil || stored == nil || p.revision >= stored.Revision {
 			return p, e
 		}
 		if !syncutil.Sleep(ctx, healthEvery/5) {

@@ -6,10 +6,9 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
-	"tercet.dev/tercet/raft/documents"
 	"tercet.dev/tercet/server/wire/forward"
 )
 
@@ -186,12 +185,11 @@ func (n *Neighbour) account(ctx context.Context) {
 func (n *Neighbour) recount(ctx context.Context, u *usage) error {
 	before, _ := u.read()
 	var found forward.Amount
-	query := documents.Linearizable(ctx, n.router.node)
-	topic, err := query(proto.Query{Kind: proto.QueryTopic, Topic: n.Outbox()})
+	topic, err := query.Read(ctx, n.router.node, query.Topic{Name: n.Outbox()})
 	for from, more := uint64(0), err == nil; more; {
-		end := topic.Topics[0].Next
-		var page proto.Answer
-		page, err = query(proto.Query{Kind: proto.QueryBrowse, Topic: n.Outbox(), From: from, Max: int(min(1000, end-from))})
+		end := topic.Next
+		var page query.MessagePage
+		page, err = query.Read(ctx, n.router.node, query.Browse{Topic: n.Outbox(), From: from, Max: int(min(query.PageMax, end-from))})
 		for i := range page.Messages {
 			found = forward.Amount{Messages: found.Messages + 1, Bytes: found.Bytes + sizeOf(&page.Messages[i])}
 		}

@@ -4,7 +4,7 @@ import (
 	_ "embed"
 	"net/http"
 
-	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/access/need"
 	"tercet.dev/tercet/server"
@@ -42,7 +42,7 @@ func (r *Router) checkServing(c *server.Call) (*cell.Probe, error) {
 	if r.Isolated() {
 		return nil, errs.New(errs.NoLeader, "this node has no quorum")
 	}
-	if _, err := r.node.Query(c.Context(), proto.Query{Kind: proto.QueryDocuments, Table: ResidencyTable, Max: 1}); err != nil {
+	if _, err := query.Read(c.Context(), r.node, query.Documents{Table: ResidencyTable}); err != nil {
 		return nil, err
 	}
 	if err := r.node.Ready(); err != nil {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/kv"
-	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/syncutil"
 )
@@ -84,10 +84,10 @@ func (h *Holder) ticketsOf(name []byte, slots int64) []kv.Ticket {
 
 // read returns the items of a command's reply from this node's replica. After an error there are none, and the next check reads again.
 func (h *Holder) read(words ...string) []kv.Value {
-	a, err := h.backend.StaleQuery(proto.Query{Kind: proto.QueryCall, Stream: &proto.StreamQuery{Keys: words}})
+	a, err := query.With(h.backend.StaleQuery, query.Call{Args: words})
 	if err != nil {
 		return nil
 	}
-	v, _ := kv.Decode(a.Stream.Value) // this process has just encoded it
+	v, _ := kv.Decode(a.Value) // this process has just encoded it
 	return v.Items
 }

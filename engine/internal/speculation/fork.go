@@ -212,8 +212,7 @@ func (f *fork) answer(q *proto.Query) (a proto.Answer, err error) {
 	sh := f.scratch
 	defer sh.Store.RecoverPageFault(&err)
 	if q.Kind < proto.QueryStreamFirst {
-		a, _, err = queue.Query(sh, q)
-		return a, err
+		return queue.Answer(sh, q)
 	}
 	return stream.AnswerStream(sh, q, &proto.ReplyBudget{Left: proto.AnswerBytes})
 }

@@ -15,6 +15,7 @@ import (
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/inventory"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/errs"
@@ -466,7 +467,7 @@ func (s *Speculation) uploadBody(c proto.Command) (body []byte, contentType stri
 // Ended reports true.
 func (s *Speculation) Query(q *proto.Query) (proto.Answer, error) {
 	if q.Kind == proto.QueryKeys {
-		return s.keyTypes(q.Stream.Keys)
+		return query.Serve(q, s.keyTypes)
 	}
 	a, err := s.query(q)
 	if err != nil || a.Stream == nil || q.Stream == nil || q.Stream.Total != 0 || q.Stream.Size != 0 {
@@ -478,18 +479,18 @@ func (s *Speculation) Query(q *proto.Query) (proto.Answer, error) {
 	return a, err
 }
 
-func (s *Speculation) keyTypes(names []string) (proto.Answer, error) {
-	out := &proto.StreamAnswer{}
-	return proto.Answer{Stream: out}, s.locked(func() error {
-		for _, name := range names {
+func (s *Speculation) keyTypes(r query.Keys) (types []proto.KeyInfo, err error) {
+	err = s.locked(func() error {
+		for _, name := range r.Keys {
 			stat, err := s.overlay.Stat(store.KeyOf(name))
 			if err != nil {
 				return err
 			}
-			out.Keys = append(out.Keys, proto.KeyInfo{Name: name, Type: proto.KeyTypes[stat.Kind]})
+			types = append(types, proto.KeyInfo{Name: name, Type: proto.KeyTypes[stat.Kind]})
 		}
 		return nil
 	})
+	return types, err
 }
 
 // query runs a query once. The result may be truncated at the size limit of one Answer.
@@ -522,7 +523,7 @@ func (s *Speculation) query(q *proto.Query) (a proto.Answer, err error) {
 
 // readRest completes a truncated read page by page, so that the engine is never locked for long.
 func (s *Speculation) readRest(q *proto.Query, read *proto.StreamRead) error {
-	rest := proto.StreamQuery{Start: q.Stream.Start, End: q.Stream.End, Reverse: q.Stream.Reverse}
+	rest := query.StreamRange{Key: read.Key, Start: q.Stream.Start, End: q.Stream.End, Reverse: q.Stream.Reverse}
 	if q.Kind == proto.QueryStreamRead {
 		rest.Start, rest.End = proto.NextID(read.From), proto.StreamIDMax
 	}
@@ -546,11 +547,11 @@ func (s *Speculation) readRest(q *proto.Query, read *proto.StreamRead) error {
 		if q.Stream.Count > 0 {
 			rest.Count = q.Stream.Count - uint64(len(read.Entries))
 		}
-		a, err := s.query(&proto.Query{Kind: proto.QueryStreamRange, Topic: read.Key, Stream: &rest})
+		page, err := query.With(func(q proto.Query) (proto.Answer, error) { return s.query(&q) }, rest)
 		if err != nil {
 			return err
 		}
-		read.Entries, read.Cut = append(read.Entries, a.Stream.Reads[0].Entries...), a.Stream.Reads[0].Cut
+		read.Entries, read.Cut = append(read.Entries, page.Entries...), page.Cut
 	}
 	return nil
 }

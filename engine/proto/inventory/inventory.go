@@ -1,4 +1,4 @@
-// Package inventory declares the request and the answer of proto.QueryDeployments, with which push finds the messages
+// Package inventory declares the request and the answer of query.Deployments, with which push finds the messages
 // that deployments have left.
 package inventory
 
@@ -14,8 +14,6 @@ type Request struct {
 	After  string
 	// Groupless restricts the search to the topics that have no group, not even UnroutedGroup.
 	Groupless bool
-	// Overlap is the only field of a proto.QueryOverlap.
-	Overlap *Overlap `json:",omitempty"`
 }
 
 // A Page is the response to a Request.
@@ -26,8 +24,6 @@ type Page struct {
 	Usages []Usage
 	// Next is the After of the next page, or empty at the end.
 	Next string
-	// Overlap answers Request.Overlap.
-	Overlap uint64 `json:",omitempty"`
 }
 
 // A Usage describes one deployment's messages.

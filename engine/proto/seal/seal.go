@@ -122,7 +122,7 @@ type Request struct {
 	Origins    []Origin
 }
 
-// State describes Query.Topic in one cell. It is returned in Answer.Seal, also for a topic that does not exist.
+// State describes a topic in one cell, also one that does not exist.
 type State struct {
 	// Epoch is the seal's epoch, or 0 without a seal.
 	Epoch uint64
@@ -148,30 +148,4 @@ type Rates struct {
 	Tokens int64
 	// KeysFullIn is the time in ms until the bucket of every message key is full.
 	KeysFullIn int64
-}
-
-// Encode returns s as it travels between nodes: in the places of an encoded answer's Last and More.
-func (s *State) Encode() (last string, more bool) {
-	if r := s.Rates; r != nil {
-		return string(codec.AppendVarint(codec.AppendVarint(codec.AppendVarint(nil, r.Idle), r.Tokens), r.KeysFullIn)), true
-	}
-	b := codec.AppendBool(codec.AppendBool(binary.AppendUvarint(nil, s.Epoch), s.Streamed), s.Coalesces)
-	b = codec.AppendVarint(codec.AppendVarint(codec.AppendVarint(b, s.Now), s.IdempotentUntil), s.KeyedUntil)
-	for _, held := range s.Held {
-		b = codec.AppendBool(b, held)
-	}
-	return string(b), s.Evicts
-}
-
-// DecodeState is the inverse of State.Encode. group is that of the query.
-func DecodeState(last string, more bool, group string) (*State, error) {
-	r := codec.Reader{Rest: []byte(last)}
-	if group != "" && more {
-		return &State{Rates: &Rates{r.Varint(), r.Varint(), r.Varint()}}, r.Err()
-	}
-	s := &State{Evicts: more, Epoch: r.Uvarint(), Streamed: r.Bool(), Coalesces: r.Bool(), Now: r.Varint(), IdempotentUntil: r.Varint(), KeyedUntil: r.Varint()}
-	for len(r.Rest) > 0 {
-		s.Held = append(s.Held, r.Bool())
-	}
-	return s, r.Err()
 }

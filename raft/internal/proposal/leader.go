@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/sys/pause"
@@ -93,8 +94,8 @@ func NewLeader(env Env) *Leader {
 	l.batcher.pops.Empty = l.foundNothing
 	l.batcher.pops.Length = func(key proto.PopKey) (int, error) { return env.Engine.Poppable(key, env.Clock.Now().Cluster) }
 	l.batcher.polls.Sealed = func(topic string) bool {
-		a, _ := env.Engine.Query(proto.Query{Kind: proto.QuerySeal, Topic: topic})
-		return a.Seal != nil && a.Seal.Epoch > 0
+		s, _ := query.With(env.Engine.Query, query.Seal{Topic: topic})
+		return s.Epoch > 0
 	}
 	l.batcher.polls.Deleted = func(ops []*command.Op) {
 		for _, o := range ops {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/datadir"
 )
@@ -47,10 +48,10 @@ func (d zonesDocument) raise(zones int) *proto.Document {
 // loadZones reads the number of zones that durability "all" requires from the applied state.
 func (r *Replica) loadZones() {
 	var d zonesDocument
-	a, err := r.Engine.Query(proto.Query{Kind: proto.QueryDocuments, Table: clusterTable, Key: zonesKey})
-	if err == nil && len(a.Documents) > 0 {
-		d.revision = a.Documents[0].Revision
-		d.zones, err = strconv.Atoi(string(a.Documents[0].Value))
+	stored, err := query.With(r.Engine.Query, query.Document{Table: clusterTable, Key: zonesKey})
+	if stored != nil {
+		d.revision = stored.Revision
+		d.zones, err = strconv.Atoi(string(stored.Value))
 	}
 	if err != nil {
 		r.log.Error("cannot read the intended number of zones", "error", err)

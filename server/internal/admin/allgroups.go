@@ -4,7 +4,7 @@ import (
 	"net/url"
 	"strings"
 
-	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/internal/request"
@@ -24,7 +24,7 @@ func listAllGroups(x *request.Context) (any, *errs.Error) {
 		return nil, errs.New(errs.BadRequest, "after must be the value of next in the previous page")
 	}
 	out := wire.Groups{Groups: []wire.Group{}}
-	for q := (proto.Query{Kind: proto.QueryAllGroups, Topic: topic, After: group, Max: limit}); ; q.Max = PageMax {
+	for q := (query.AllGroups{Topic: topic, After: group, Max: limit}); ; q.Max = PageMax {
 		answer, e := x.QueryInSlot(q)
 		if e != nil {
 			return nil, e

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/request"
@@ -118,7 +119,7 @@ func (w *clockWalk) run() *errs.Error {
 		case e != nil:
 			return e
 		// A delayed message is due now. It becomes visible only when a log entry is applied, so propose an empty one.
-		case due.Next == 1:
+		case due.Timer && due.WaitMillis == 0:
 			if e := w.propose(&proto.Tick{}); e != nil {
 				return e
 			}
@@ -132,14 +133,14 @@ func (w *clockWalk) run() *errs.Error {
 			return nil
 		}
 		step := w.left
-		if due.Next > 0 {
-			timer = min(timer, time.Duration(due.Next-1)*time.Millisecond)
+		if due.Timer {
+			timer = min(timer, time.Duration(due.WaitMillis)*time.Millisecond)
 		}
 		if time.Now().Before(w.deadline) {
 			step = min(step, max(timer, w.stepMin))
 		}
-		if due.More { // many messages are about to become dead letters
-			step = min(step, time.Duration(due.Next-1)*time.Millisecond)
+		if due.Firm { // many messages are about to become dead letters
+			step = min(step, time.Duration(due.WaitMillis)*time.Millisecond)
 		}
 		if e := w.propose(&proto.Advance{By: step}); e != nil {
 			return e
@@ -157,18 +158,18 @@ func (w *clockWalk) propose(c proto.Command) *errs.Error {
 	return e
 }
 
-func (w *clockWalk) queryDue() (proto.Answer, *errs.Error) {
+func (w *clockWalk) queryDue() (query.NextDue, *errs.Error) {
 	ctx, cancel := w.x.CommandContext()
 	defer cancel()
-	due, e := w.x.Query(ctx, proto.Query{Kind: proto.QueryDue, After: w.startTime, Wait: w.stepMin})
+	due, e := w.x.Query(ctx, query.Due{Since: w.startTime, StepMin: w.stepMin})
 	if w.startTime == "" {
-		w.startTime = due.Last
+		w.startTime = due.Since
 	}
 	return due, e
 }
 
 // busy reports whether the virtual clock must wait for consumers before it advances further.
-func (w *clockWalk) busy(due *proto.Answer, pushing bool) (busy bool) {
+func (w *clockWalk) busy(due *query.NextDue, pushing bool) (busy bool) {
 	now := time.Now()
 	if w.wait == 0 || now.After(w.deadline) {
 		return false

@@ -6,6 +6,7 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/auth"
@@ -90,10 +91,10 @@ func jobError(ctx context.Context, x *request.Context, c *proto.Job, code errs.C
 // stateInGroup returns how the request's group has finished with a message. A command's result cannot say that, because replicas
 // remember it for different times.
 func stateInGroup(ctx context.Context, x *request.Context, id proto.MessageID) (proto.MessageState, *errs.Error) {
-	a, e := x.Query(ctx, proto.Query{Kind: proto.QueryTimeline, Topic: x.Topic, ID: id, Max: 1})
-	if a.Timeline != nil {
-		if i := slices.IndexFunc(a.Timeline.Groups, func(g proto.GroupTimeline) bool { return g.Group == x.Group }); i >= 0 {
-			return a.Timeline.Groups[i].State, e
+	t, e := x.Query(ctx, query.Timeline{Topic: x.Topic, ID: id})
+	if t != nil {
+		if i := slices.IndexFunc(t.Groups, func(g proto.GroupTimeline) bool { return g.Group == x.Group }); i >= 0 {
+			return t.Groups[i].State, e
 		}
 	}
 	return proto.StateFinished, e

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
@@ -18,7 +19,7 @@ func listKeys(x *request.Context) (any, *errs.Error) {
 	if e := x.NeedCluster("the list of a group's keys"); e != nil {
 		return nil, e
 	}
-	answer, e := x.QueryInSlot(proto.Query{Kind: proto.QueryGroupKeys, Topic: x.Topic, Group: x.Group, Max: keysListed})
+	answer, e := x.QueryInSlot(query.GroupKeys{Topic: x.Topic, Group: x.Group, Max: keysListed})
 	sealer, noSealer := x.Sealer()
 	e = cmp.Or(e, noSealer)
 	if e != nil {
@@ -34,7 +35,7 @@ func listKeys(x *request.Context) (any, *errs.Error) {
 		}
 		return out
 	}
-	out := wire.GroupKeys{Total: answer.Next, Partial: answer.More}
+	out := wire.GroupKeys{Total: answer.Total, Partial: answer.Partial}
 	slices.SortStableFunc(answer.Keys, func(a, b proto.GroupKey) int {
 		return cmp.Compare(b.Ready+b.Inflight+b.Waiting, a.Ready+a.Inflight+a.Waiting)
 	})

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/internal/request"
@@ -11,13 +12,13 @@ import (
 
 // locate returns the topic of a message. To a token that may not read that topic, the message does not exist.
 func locate(ctx context.Context, x *request.Context, id proto.MessageID) (string, *errs.Error) {
-	for q := (proto.Query{Kind: proto.QueryLocate, ID: id}); ; {
+	for q := (query.Locate{ID: id}); ; {
 		a, e := x.Query(ctx, q)
 		switch {
 		case e != nil:
 			return "", e
-		case len(a.Topics) > 0 && x.Principal.Allows(auth.Receive, a.Topics[0].Name):
-			return a.Topics[0].Name, nil
+		case a.Found && x.Principal.Allows(auth.Receive, a.Topic):
+			return a.Topic, nil
 		case a.Next == 0:
 			return "", errs.New(errs.MessageNotFound, "no topic that the token may read has this message").
 				WithHint("it has expired, was removed, or was cancelled while it was delayed")

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
@@ -56,28 +57,25 @@ func beforeMessage(ctx context.Context, x *request.Context, text string) (at pro
 	if e != nil {
 		return at, e
 	}
-	answer, e := x.Query(ctx, proto.Query{Kind: proto.QueryTimeline, Topic: x.Topic, ID: id.Original(), Max: 1})
+	timeline, e := x.Query(ctx, query.Timeline{Topic: x.Topic, ID: id.Original()})
 	switch {
 	case e != nil:
 		return at, e
-	case answer.Timeline == nil, answer.Timeline.State == proto.StateReplaced:
+	case timeline.State == proto.StateReplaced:
 		return at, errs.Of(errs.MessageNotFound)
-	case answer.Timeline.State == proto.StateDelayed:
+	case timeline.State == proto.StateDelayed:
 		return at, errs.New(errs.Conflict, "the message is still delayed, so it has no position in the topic")
 	}
-	at, _ = answer.Timeline.Message.Stream.Prev() // cannot fail: no message has the lowest ID, 0-0
+	at, _ = timeline.Message.Stream.Prev() // cannot fail: no message has the lowest ID, 0-0
 	return at, nil
 }
 
 func queryGroup(ctx context.Context, x *request.Context) (*proto.GroupInfo, *errs.Error) {
-	answer, e := x.Query(ctx, proto.Query{Kind: proto.QueryGroup, Topic: x.Topic, Group: x.Group, Max: 1})
-	if e == nil && len(answer.Groups) == 0 {
-		e = errs.Of(errs.GroupNotFound)
-	}
+	g, e := x.Query(ctx, query.Group{Topic: x.Topic, Group: x.Group})
 	if e != nil {
 		return nil, e
 	}
-	return &answer.Groups[0], nil
+	return &g, nil
 }
 
 func topicDocument(ctx context.Context, x *request.Context) (any, *errs.Error) {

@@ -12,6 +12,7 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/internal/request"
@@ -75,16 +76,13 @@ func listMessages(x *request.Context) (any, *errs.Error) {
 	}
 	s := scan{
 		x: x, text: []byte(q.Get("text")), limit: limit, bodies: q.Get("body") != "false", page: wire.Messages{Messages: []wire.BrowsedMessage{}},
-		query: proto.Query{Kind: proto.QueryBrowse, Topic: x.Topic, Group: q.Get("group"), From: from, Filter: filter},
+		browse: query.Browse{Topic: x.Topic, Group: q.Get("group"), From: from, Filter: filter},
 	}
 	if len(s.text) > SearchTextMax {
 		return nil, errs.New(errs.BadRequest, "text must have at most %d bytes", SearchTextMax)
 	}
 	if len(s.text) > 0 {
 		s.page.Searched = &s.searched
-	}
-	if filter.State == proto.StateDelayed {
-		s.query.Kind = proto.QueryDelayed
 	}
 	e = s.setCursor(q.Get("after"))
 	if e != nil {
@@ -143,11 +141,7 @@ func serveTimeline(x *request.Context, topic string) (any, *errs.Error) {
 				return nil, e
 			}
 		}
-		query := proto.Query{Kind: proto.QueryTimeline, Topic: topic, ID: id.Original(), Max: 1}
-		answer, e := x.Query(ctx, query)
-		if e == nil && answer.Timeline == nil {
-			e = errs.Of(errs.MessageNotFound)
-		}
+		timeline, e := x.Query(ctx, query.Timeline{Topic: topic, ID: id.Original()})
 		if e != nil && e.Code == errs.MessageNotFound && id.Kind == proto.KindDuplicate && verify != "true" {
 			// An idempotency key outlasts a message that was cancelled or removed.
 			return wire.Timeline{MessageID: sealer.MessageID(id), Topic: topic, State: "gone", DuplicateOf: sealer.MessageID(id.Original()), Groups: []wire.GroupTimeline{}}, nil
@@ -155,12 +149,12 @@ func serveTimeline(x *request.Context, topic string) (any, *errs.Error) {
 		if e != nil {
 			return nil, notInTopic(e, topic)
 		}
-		out := timelineOf(topic, sealer, answer.Timeline)
+		out := timelineOf(topic, sealer, timeline)
 		if id.Kind == proto.KindDuplicate {
 			out.MessageID, out.DuplicateOf = sealer.MessageID(id), out.MessageID
 		}
-		if searches && answer.Timeline.Message.Large == nil {
-			out.Body = answer.Timeline.Message.Body
+		if searches && timeline.Message.Large == nil {
+			out.Body = timeline.Message.Body
 			x.ChargeBytes(int64(len(out.Body)))
 		}
 		if verify == "true" {
@@ -170,7 +164,7 @@ func serveTimeline(x *request.Context, topic string) (any, *errs.Error) {
 			if x.Cluster == nil {
 				return nil, errs.New(errs.Unsupported, "this backend has no replicas to verify")
 			}
-			out.Zones = verifyCopies(ctx, x, query, answer.Timeline)
+			out.Zones = verifyCopies(ctx, x, query.Verify{Topic: topic, ID: id.Original()}, timeline)
 			same := true
 			for i := range out.Zones {
 				same = same && out.Zones[i].Same
@@ -221,33 +215,30 @@ const (
 )
 
 // verifyCopies has every member read the message from its own disk, and compares the size and checksum with those of the publish.
-func verifyCopies(ctx context.Context, x *request.Context, query proto.Query, sent *proto.Timeline) []wire.ZoneCopy {
+func verifyCopies(ctx context.Context, x *request.Context, r query.Verify, sent *proto.Timeline) []wire.ZoneCopy {
 	nodes := x.Backend.Status().Nodes
 	if x.Cells != nil {
-		nodes = x.Cells.MembersOf(query.ID)
+		nodes = x.Cells.MembersOf(r.ID)
 	}
 	copies := make([]wire.ZoneCopy, len(nodes))
-	query.Kind = proto.QueryVerify
 	ctx, cancel := context.WithTimeout(ctx, verifyTimeout+time.Duration(sent.Bytes)*time.Second/verifyRate)
 	defer cancel()
 	var wg sync.WaitGroup
 	for i, n := range nodes {
 		wg.Go(func() {
 			c := wire.ZoneCopy{Node: n.ID, Zone: n.Zone}
-			answer, err := x.Cluster.QueryMember(ctx, n.ID, query)
+			member := func(q proto.Query) (proto.Answer, error) { return x.Cluster.QueryMember(ctx, n.ID, q) }
+			sum, err := query.With(member, r)
 			// A follower may have the entry on disk but not have applied it yet.
 			for behind := time.Now().Add(verifyTimeout / 2); notApplied(err) && time.Now().Before(behind); {
 				syncutil.Sleep(ctx, pollInterval)
-				answer, err = x.Cluster.QueryMember(ctx, n.ID, query)
+				sum, err = query.With(member, r)
 			}
-			switch {
-			case err != nil:
+			if err != nil {
 				c.Error = errs.From(err).Text()
-			case answer.Timeline == nil:
-				c.Error = errs.Of(errs.MessageNotFound).Text()
-			default:
-				c.Bytes, c.CRC32C = answer.Timeline.Bytes, crcText(answer.Timeline.CRC)
-				c.Same = answer.Timeline.Bytes == sent.Bytes && answer.Timeline.CRC == sent.CRC
+			} else {
+				c.Bytes, c.CRC32C = sum.Bytes, crcText(sum.CRC)
+				c.Same = sum.Bytes == sent.Bytes && sum.CRC == sent.CRC
 			}
 			copies[i] = c
 		})

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
@@ -38,7 +39,7 @@ func listParked(x *request.Context) (any, *errs.Error) {
 	if e != nil {
 		return nil, e
 	}
-	answer, e := x.QueryInSlot(proto.Query{Kind: proto.QueryParked, Topic: x.Topic, Group: x.Group, From: from, Max: limit, Parked: filter})
+	answer, e := x.QueryInSlot(query.DeadLetters{Topic: x.Topic, Group: x.Group, From: from, Max: limit, Filter: filter})
 	if e != nil {
 		return nil, e
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/internal/request"
@@ -109,13 +110,11 @@ func (r *rates) groupRates(ctx context.Context, x *request.Context) (*proto.Grou
 			out.SecondsToDrain = &seconds
 		}
 		drain := cmp.Or(uint64(out.ReachedPerSecond*1000), proto.DrainNone)
-		answer, e := x.Query(ctx, proto.Query{Kind: proto.QueryGroup, Topic: x.Topic, Group: x.Group, Max: 1, DrainRate: drain})
+		estimate, e := x.Query(ctx, query.Group{Topic: x.Topic, Group: x.Group, DrainRate: drain})
 		if e != nil {
 			return nil, nil, e
 		}
-		if len(answer.Groups) == 1 {
-			out.ExpiringUnreached = answer.Groups[0].Expiring
-		}
+		out.ExpiringUnreached = estimate.Expiring
 		return g, out, nil
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
@@ -27,7 +28,9 @@ const (
 type scan struct {
 	x      *request.Context
 	sealer *proto.Sealer
-	query  proto.Query
+	// browse is the next query. For delayed messages, after takes the place of its group and offset.
+	browse query.Browse
+	after  string
 	text   []byte
 	limit  int
 	bodies bool
@@ -49,8 +52,8 @@ func (s *scan) setCursor(after string) *errs.Error {
 		}
 		s.resumeID, s.resumePart, after = fields[0], uint32(part), fields[2]
 	}
-	if s.query.Kind == proto.QueryDelayed {
-		s.query.After = after
+	if s.delayed() {
+		s.after = after
 	}
 	return nil
 }
@@ -58,15 +61,15 @@ func (s *scan) setCursor(after string) *errs.Error {
 // run fills the page and sets its cursor.
 func (s *scan) run(ctx context.Context) *errs.Error {
 	queries := 1
-	if len(s.text) > 0 || s.query.Filter.Since != 0 || s.query.Filter.Until != 0 {
+	if len(s.text) > 0 || s.browse.Filter.Since != 0 || s.browse.Filter.Until != 0 {
 		queries = searchQueriesMax
 	}
 	for range queries {
-		s.query.Max = PageMax
+		s.browse.Max = PageMax
 		if len(s.text) == 0 {
-			s.query.Max = s.limit - len(s.page.Messages)
+			s.browse.Max = s.limit - len(s.page.Messages)
 		}
-		answer, e := s.x.Query(ctx, s.query)
+		answer, last, e := s.read(ctx)
 		if e != nil {
 			return e
 		}
@@ -77,16 +80,29 @@ func (s *scan) run(ctx context.Context) *errs.Error {
 		if stopped, e := s.collect(ctx, answer.Messages); stopped || e != nil {
 			return e
 		}
-		s.page.Next, s.page.After = answer.Next, ""
-		if answer.More && s.query.Kind == proto.QueryDelayed {
-			s.page.After = answer.Last
-		}
+		s.page.Next, s.page.After = answer.Next, last
 		if !answer.More || s.full() {
 			break
 		}
-		s.query.From, s.query.After = s.page.Next, s.page.After
+		s.browse.From, s.after = s.page.Next, s.page.After
 	}
 	return nil
+}
+
+func (s *scan) delayed() bool { return s.browse.Filter.State == proto.StateDelayed }
+
+// read runs the next query. last is the cursor of an incomplete list of delayed messages.
+func (s *scan) read(ctx context.Context) (page query.MessagePage, last string, e *errs.Error) {
+	b := s.browse
+	if !s.delayed() {
+		page, e = s.x.Query(ctx, b)
+		return page, "", e
+	}
+	delayed, e := s.x.Query(ctx, query.Delayed{Topic: b.Topic, Filter: b.Filter, After: s.after, Max: b.Max})
+	if delayed.More {
+		last = delayed.Last
+	}
+	return query.MessagePage{Messages: delayed.Messages, More: delayed.More}, last, e
 }
 
 func (s *scan) full() bool { return len(s.page.Messages) == s.limit || s.bytes >= SearchBytesMax }
@@ -157,7 +173,7 @@ func (s *scan) searchParts(ctx context.Context, d *proto.Delivery, first uint32)
 func (s *scan) add(d *proto.Delivery) {
 	s.x.ChargeBytes(int64(len(d.Body)))
 	m := messageOf(s.sealer, d, s.bodies)
-	if s.query.Kind == proto.QueryDelayed {
+	if s.delayed() {
 		m.VisibleAt = request.FormatTime(d.LeaseUntil)
 	}
 	s.page.Messages = append(s.page.Messages, m)
@@ -165,11 +181,11 @@ func (s *scan) add(d *proto.Delivery) {
 
 // stopAt makes the next page begin with the given part of d.
 func (s *scan) stopAt(d *proto.Delivery, part uint32) {
-	delayed := s.query.Kind == proto.QueryDelayed
+	delayed := s.delayed()
 	if !delayed {
 		s.page.Next = d.Receipt.Offset
 	}
 	if delayed || part > 0 {
-		s.page.After = fmt.Sprintf("%s:%d:%s", s.sealer.MessageID(d.ID), part, s.query.After)
+		s.page.After = fmt.Sprintf("%s:%d:%s", s.sealer.MessageID(d.ID), part, s.after)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/internal/request"
@@ -19,7 +20,7 @@ func listTopics(x *request.Context) (any, *errs.Error) {
 	var topics []proto.TopicInfo
 	// After the first query, fetch the largest pages, because the token may be allowed to see only a few of many topics.
 	for after, most := q.Get("after"), limit; ; most = PageMax {
-		answer, e := x.QueryInSlot(proto.Query{Kind: proto.QueryTopics, After: after, Max: most})
+		answer, e := x.QueryInSlot(query.Topics{After: after, Max: most})
 		if e != nil {
 			return nil, e
 		}
@@ -54,7 +55,7 @@ func listGroups(x *request.Context) (any, *errs.Error) {
 	if e != nil {
 		return nil, e
 	}
-	answer, e := x.QueryInSlot(proto.Query{Kind: proto.QueryGroups, Topic: x.Topic, After: q.Get("after"), Max: limit})
+	answer, e := x.QueryInSlot(query.Groups{Topic: x.Topic, After: q.Get("after"), Max: limit})
 	if e != nil {
 		return nil, e
 	}

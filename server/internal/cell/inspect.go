@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/cell/network"
@@ -104,9 +105,7 @@ func (r *Router) StoredBytes(topics []proto.TopicInfo) ([]uint64, error) {
 func (r *Router) serveSizes(_ context.Context, names [][]byte) ([]uint64, error) {
 	topics := make([]proto.TopicInfo, len(names))
 	for i, name := range names {
-		if a, err := r.node.StaleQuery(proto.Query{Kind: proto.QueryTopic, Topic: string(name)}); err == nil {
-			topics[i] = a.Topics[0]
-		}
+		topics[i], _ = query.With(r.node.StaleQuery, query.Topic{Name: string(name)}) // a missing topic has no size
 	}
 	return r.node.StoredBytes(topics)
 }

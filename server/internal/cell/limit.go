@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
@@ -83,14 +84,14 @@ func (r *Router) limitOf(ctx context.Context, c *consumer, rt *route.Route, aske
 				cell = holder
 			}
 		}
-		a, err := r.net.Query(ctx, cell, proto.Query{Kind: proto.QueryGroup, Topic: c.Topic, Group: c.Group})
+		g, err := r.net.Query(ctx, cell, query.Group{Topic: c.Topic, Group: c.Group})
 		if control.Missing(err) {
 			err = errs.Of(errs.GroupNotFound)
 		}
 		if err != nil {
 			return limit{}, err
 		}
-		s, layers := &a.Groups[0].Settings, a.Groups[0].Layers
+		s, layers := &g.Settings, g.Layers
 		l := limit{concurrency: s.MaxConcurrency, deliveries: s.MaxDeliveries > 0 || layers != nil}
 		l.rate = bucket.Group{Topic: c.Topic, Group: c.Group, PerDay: s.Extra.Get("rate").N, Burst: s.Extra.Get("burst").N}
 		if layers != nil {
@@ -154,9 +155,9 @@ func (r *Router) leases(ctx context.Context, c *consumer, rt *route.Route, cell 
 	if !r.net.Up(cell) && marks.Idle(ctx, cell) {
 		return 0, nil
 	}
-	switch a, err := r.net.Query(ctx, cell, proto.Query{Kind: proto.QueryGroup, Topic: c.Topic, Group: c.Group}); {
+	switch g, err := r.net.Query(ctx, cell, query.Group{Topic: c.Topic, Group: c.Group}); {
 	case err == nil:
-		return a.Groups[0].Inflight, nil
+		return g.Inflight, nil
 	case control.Missing(err) || marks.Idle(ctx, cell):
 		return 0, nil
 	default:

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/cell/network"
 	"tercet.dev/tercet/server/internal/cell/route"
@@ -79,7 +80,7 @@ func (l Local) createFromRoute(ctx context.Context, v *network.View, o *proto.Gr
 	if v.Self == route.Root || o.Settings == nil || !rt.Desired.Active() {
 		return nil
 	}
-	if _, err := l.Node.StaleQuery(proto.Query{Kind: proto.QueryGroup, Topic: o.Topic, Group: o.Group}); err == nil {
+	if _, err := query.With(l.Node.StaleQuery, query.Group{Topic: o.Topic, Group: o.Group}); err == nil {
 		return nil
 	}
 	sources := []route.Cell{route.Root}

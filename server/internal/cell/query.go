@@ -264,7 +264,7 @@ func (x reader) walk(rt *route.Route, first route.Cell, q proto.Query) (a proto.
 		found = true
 		if err != nil {
 			return a, nil, err
-		} else if a.More || a.Next != 0 || a.Inventory != nil || len(a.Messages)+len(a.Parked)+len(a.Topics) > 0 {
+		} else if a.More || a.Next != 0 || q.Kind == proto.QueryOverlap || len(a.Messages)+len(a.Parked)+len(a.Topics) > 0 {
 			return a, cells[i:], nil
 		}
 	}

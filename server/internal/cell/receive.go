@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
@@ -426,10 +427,11 @@ func (r *Router) receiveID(ctx context.Context, p raft.Proposal) (raft.Reply, er
 
 // pushed reports whether a receive by ID would take over the lease of a push, which the group's limits have counted already.
 func (r *Router) pushed(ctx context.Context, cell route.Cell, c *proto.ReceiveID) bool {
-	a, err := r.net.Query(ctx, cell, proto.Query{Kind: proto.QueryMessage, Topic: c.Topic, Group: c.Group, ID: c.ID, Max: 1})
-	if err != nil || len(a.Messages) == 0 {
+	found, _ := r.net.Query(ctx, cell, query.Message{Topic: c.Topic, Group: c.Group, ID: c.ID})
+	if found.Message == nil {
 		return false
 	}
-	a, err = r.net.Query(ctx, cell, proto.Query{Kind: proto.QueryGrant, Topic: c.Topic, Group: c.Group, From: network.LocalReceipt(a.Messages[0].Receipt).Offset})
-	return err == nil && a.Next != 0
+	offset := network.LocalReceipt(found.Message.Receipt).Offset
+	lease, err := r.net.Query(ctx, cell, query.Lease{Topic: c.Topic, Group: c.Group, Offset: offset})
+	return err == nil && lease.Epoch != 0
 }

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strconv"
 
-	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft/access/need"
@@ -216,10 +216,9 @@ func (a api) showRoute(c *server.Call) (int, any, error) {
 		if !a.net.Up(cell) {
 			return share, nil
 		}
-		answer, err := a.net.Query(c.Context(), cell, proto.Query{Kind: proto.QueryTopic, Topic: topic})
+		t, err := a.net.Query(c.Context(), cell, query.Topic{Name: topic})
 		share.Up = err == nil || control.Missing(err)
 		if err == nil {
-			t := &answer.Topics[0]
 			share.Stored, share.Delayed = t.Next-t.First-t.Dead, t.Delayed
 			share.FirstOffset, share.NextOffset = route.Qualify(cell, t.First), route.Qualify(cell, t.Next)
 			if t.OldestAt != 0 {

@@ -2,6 +2,7 @@ package console
 
 import (
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server"
 )
@@ -25,22 +26,22 @@ func (c *Console) serveBody(call *server.Call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	q := proto.Query{Kind: proto.QueryTimeline, Topic: call.Param("topic"), ID: id.Original()}
-	a, err := c.topics.StaleQuery(q)
+	q := query.Timeline{Topic: call.Param("topic"), ID: id.Original()}
+	t, err := query.With(c.topics.StaleQuery, q)
 	if err != nil && c.node.Ready() == nil { // this node may not have applied a new message yet
-		a, err = c.topics.Query(call.Context(), q)
+		t, err = query.Read(call.Context(), c.topics, q)
 	}
 	if err != nil {
 		return nil, err
 	}
-	if a.Timeline == nil || a.Timeline.State == proto.StateReplaced {
+	if t.State == proto.StateReplaced {
 		return nil, errs.Of(errs.MessageNotFound)
 	}
-	body := a.Timeline.Message.Body
-	if a.Timeline.Message.Large != nil {
-		if body, err = c.topics.LoadPart(call.Context(), &a.Timeline.Message, 0); err != nil {
+	body := t.Message.Body
+	if t.Message.Large != nil {
+		if body, err = c.topics.LoadPart(call.Context(), &t.Message, 0); err != nil {
 			return nil, err
 		}
 	}
-	return bodyResponse{Body: append([]byte{}, body[:min(len(body), bodyBytesMax)]...), Bytes: a.Timeline.Bytes}, nil
+	return bodyResponse{Body: append([]byte{}, body[:min(len(body), bodyBytesMax)]...), Bytes: t.Bytes}, nil
 }

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -99,11 +99,10 @@ type partReport struct {
 func (c *Console) answerPart(question []byte) ([]byte, error) {
 	topic, group, _ := strings.Cut(string(question), "/")
 	topic, group = unescape(topic), unescape(group)
-	a, err := c.node.StaleQuery(proto.Query{Kind: proto.QueryTopic, Topic: topic, Max: 1})
-	if err != nil || len(a.Topics) == 0 {
-		return nil, cmp.Or(err, error(errs.Of(errs.TopicNotFound)))
+	t, err := query.With(c.node.StaleQuery, query.Topic{Name: topic})
+	if err != nil {
+		return nil, err
 	}
-	t := &a.Topics[0]
 	r := partReport{part{FirstOffset: t.First, NextOffset: t.Next, NewestAt: t.Last.Ms}, map[string][]proto.ConsumerStats{}}
 	if group != "" {
 		r.OldestOffset, _ = c.node.OldestOffset(topic, group) // 0 if the group has not reached this cell yet

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 )
 
 const (
@@ -55,10 +56,10 @@ func (c *Console) oldestRunning(stats *proto.TopicStats, group string, held hold
 // appendRunning appends the first running messages from an offset on, within its cell. A failed read ends the search,
 // because the rest of the page is still useful.
 func (c *Console) appendRunning(found []runningMessage, topic string, g *proto.GroupInfo, from uint64) []runningMessage {
-	q := proto.Query{Kind: proto.QueryBrowse, Topic: topic, Group: g.Name, From: from, Max: 1,
+	q := query.Browse{Topic: topic, Group: g.Name, From: from, Max: 1,
 		Filter: proto.MessageFilter{State: proto.StateLeased}}
 	for i := 0; i < runningQueriesMax && len(found) < g.Inflight; i++ {
-		page, err := c.topics.StaleQuery(q)
+		page, err := query.With(c.topics.StaleQuery, q)
 		if err != nil {
 			break
 		}
@@ -77,12 +78,12 @@ func (c *Console) appendRunning(found []runningMessage, topic string, g *proto.G
 
 // leaseOf describes a message's lease, unless that has ended.
 func (c *Console) leaseOf(topic, group string, id proto.MessageID) (m runningMessage, ok bool) {
-	a, err := c.topics.StaleQuery(proto.Query{Kind: proto.QueryTimeline, Topic: topic, ID: id.Original()})
+	t, err := query.With(c.topics.StaleQuery, query.Timeline{Topic: topic, ID: id.Original()})
 	secret := c.topics.Secret()
-	if err != nil || a.Timeline == nil || secret == nil {
+	if err != nil || secret == nil {
 		return m, false
 	}
-	for _, g := range a.Timeline.Groups {
+	for _, g := range t.Groups {
 		if g.Group != group || g.State != proto.StateLeased {
 			continue
 		}

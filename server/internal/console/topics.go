@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/internal/lazysort"
@@ -188,8 +189,8 @@ func (c *Console) addSizes(entries []entry) error {
 		// With cells, the name is enough. A topic that was deleted since the snapshot has no size.
 		if byName {
 			topics[i].Name = e.topic.name
-		} else if a, err := c.node.StaleQuery(proto.Query{Kind: proto.QueryTopic, Topic: e.topic.name, Max: 1}); err == nil && len(a.Topics) > 0 {
-			topics[i] = a.Topics[0]
+		} else {
+			topics[i], _ = query.With(c.node.StaleQuery, query.Topic{Name: e.topic.name})
 		}
 	}
 	sizes, err := c.topics.StoredBytes(topics)
@@ -403,11 +404,11 @@ func (c *Console) expiringOf(topic string, g *groupFigures, deadline time.Time) 
 		if key.consuming {
 			rate = max(uint64(g.AckRate*1000), 1)
 		}
-		a, err := c.topics.StaleQuery(proto.Query{Kind: proto.QueryGroup, Topic: topic, Group: g.name, DrainRate: rate})
-		if err != nil || len(a.Groups) == 0 || a.Groups[0].Ready == 0 {
+		info, err := query.With(c.topics.StaleQuery, query.Group{Topic: topic, Group: g.name, DrainRate: rate})
+		if err != nil || info.Ready == 0 {
 			return 0, err
 		}
-		return min(float64(a.Groups[0].Expiring)/float64(a.Groups[0].Ready), 1), nil
+		return min(float64(info.Expiring)/float64(info.Ready), 1), nil
 	})
 	return new(uint64(math.Round(share * float64(g.Ready)))), err
 }

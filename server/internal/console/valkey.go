@@ -9,7 +9,7 @@ import (
 
 	"tercet.dev/tercet/compat/advice"
 	"tercet.dev/tercet/engine/kv"
-	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
@@ -113,7 +113,7 @@ type keysResponse struct {
 
 func (c *Console) serveKeys(call *server.Call) (any, error) {
 	q := call.Query()
-	scan := proto.StreamQuery{Match: q.Get("match")}
+	scan := query.Scan{Match: q.Get("match")}
 	if text := q.Get("cursor"); text != "" {
 		var err error
 		if scan.Cursor, err = strconv.ParseUint(text, 10, 64); err != nil {
@@ -124,20 +124,21 @@ func (c *Console) serveKeys(call *server.Call) (any, error) {
 	if err != nil || db >= kv.Databases {
 		return nil, errs.New(errs.BadRequest, "db must be a number from 0 to %d", kv.Databases-1)
 	}
+	scan.DB = uint8(db)
 	out := keysResponse{Keys: []key{}}
 	for examined := uint64(0); len(out.Keys) < keysPerPage && examined < keysExaminedMax; examined += scan.Count {
 		scan.Count = uint64(keysPerPage - len(out.Keys))
 		if examined >= keysPerStep {
 			scan.Count = keysPerStep // few keys match the filter, so scan more per step, even if the page then exceeds its size
 		}
-		a, err := c.node.StaleQuery(proto.Query{Kind: proto.QueryScan, DB: uint8(db), Stream: &scan})
+		page, err := query.With(c.node.StaleQuery, scan)
 		if err != nil {
 			return nil, err
 		}
-		for _, info := range a.Stream.Keys {
+		for _, info := range page.Keys {
 			out.Keys = append(out.Keys, keyReader{c.node, uint8(db), info.Name}.describe(info, call))
 		}
-		scan.Cursor = a.Stream.Next
+		scan.Cursor = page.Next
 		if scan.Cursor == 0 {
 			return out, nil
 		}

@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
@@ -54,21 +55,19 @@ type keyReader struct {
 
 // call runs a read-only Valkey command on the key.
 func (r keyReader) call(command string, args ...string) (kv.Value, error) {
-	a, err := r.node.StaleQuery(proto.Query{Kind: proto.QueryCall, DB: r.db, Stream: &proto.StreamQuery{Keys: append([]string{command, r.name}, args...)}})
+	a, err := query.With(r.node.StaleQuery, query.Call{DB: r.db, Args: append([]string{command, r.name}, args...)})
 	if err != nil {
 		return kv.Null, err
 	}
-	reply, err := kv.Decode(a.Stream.Value)
+	reply, err := kv.Decode(a.Value)
 	if err == nil && reply.Type == kv.TypeError {
 		err = errs.New(errs.BadRequest, "%s", reply.Bytes)
 	}
 	return reply, err
 }
 
-func (r keyReader) query(kind proto.QueryKind, q proto.StreamQuery) (*proto.StreamAnswer, error) {
-	a, err := r.node.StaleQuery(proto.Query{Kind: kind, Topic: kv.Qualify(int(r.db), r.name), Stream: &q})
-	return a.Stream, err
-}
+// qualified returns the key's name with its database.
+func (r keyReader) qualified() string { return kv.Qualify(int(r.db), r.name) }
 
 var lengthCommands = map[proto.KeyType]string{
 	proto.KeyString: "strlen", proto.KeyList: "llen", proto.KeySet: "scard", proto.KeySortedSet: "zcard", proto.KeyHash: "hlen",
@@ -81,8 +80,8 @@ func (r keyReader) describe(info proto.KeyInfo, call *server.Call) key {
 		k.TTLSeconds = new(float64(info.TTL) / 1000)
 	}
 	if info.Type == proto.KeyStream {
-		if a, err := r.query(proto.QueryStreamLen, proto.StreamQuery{}); err == nil {
-			k.Length = new(int64(a.Count))
+		if n, err := query.With(r.node.StaleQuery, query.StreamLen{Key: r.qualified()}); err == nil {
+			k.Length = new(int64(n))
 		}
 	} else if reply, err := r.call(lengthCommands[info.Type]); err == nil {
 		k.Length = &reply.Int
@@ -104,11 +103,11 @@ func (c *Console) serveValue(call *server.Call) (any, error) {
 	if err := call.AdmitPayloads(); err != nil {
 		return nil, err
 	}
-	a, err := r.query(proto.QueryKeys, proto.StreamQuery{Keys: []string{kv.Qualify(int(r.db), r.name)}})
+	infos, err := query.With(r.node.StaleQuery, query.Keys{Keys: []string{r.qualified()}})
 	if err != nil {
 		return nil, err
 	}
-	info := a.Keys[0]
+	info := infos[0]
 	out := valueResponse{key: r.describe(info, call), Rows: []valueRow{}}
 	switch info.Type {
 	case proto.KeyNone:
@@ -199,16 +198,15 @@ func rowsOf(items []kv.Value, width int) []valueRow {
 }
 
 func (r keyReader) entries(cursor string, count int) (rows []valueRow, next string, err error) {
-	q := proto.StreamQuery{End: proto.StreamIDMax, Count: uint64(count)}
+	q := query.StreamRange{Key: r.qualified(), End: proto.StreamIDMax, Count: uint64(count)}
 	if _, err := fmt.Sscanf(cmp.Or(cursor, "0-0"), "%d-%d", &q.Start.Ms, &q.Start.Seq); err != nil {
 		return nil, "", badCursor()
 	}
-	a, err := r.query(proto.QueryStreamRange, q)
-	if err != nil || len(a.Reads) == 0 {
+	read, err := query.With(r.node.StaleQuery, q)
+	if err != nil {
 		return nil, "", err
 	}
 	text := func(id proto.StreamID) string { return fmt.Sprintf("%d-%d", id.Ms, id.Seq) }
-	read := a.Reads[0]
 	for _, entry := range read.Entries {
 		shown := entry.Fields[:min(len(entry.Fields), 2*entryFieldsMax)]
 		row := valueRow{Cells: []cell{cellOf([]byte(text(entry.ID)))}, Omitted: (len(entry.Fields) - len(shown)) / 2}

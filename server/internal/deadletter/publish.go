@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
@@ -25,13 +26,13 @@ func (r *Relay) serve(ctx context.Context, g *proto.GroupInfo) error {
 	sealer := proto.NewSealer(r.backend.Secret())
 	var skipped error
 	var to routes
-	q := proto.Query{Kind: proto.QueryUnannounced, Topic: g.Topic, Group: g.Name, Max: 1}
+	q := query.Unannounced{Topic: g.Topic, Group: g.Name, Max: 1}
 	for done, more := 0, true; more && done < turnMax; q.Max = min(8*q.Max, pageMax) {
-		a, err := r.backend.StaleQuery(q)
+		a, err := query.With(r.backend.StaleQuery, q)
 		if err != nil || len(a.Parked) == 0 {
 			return cmp.Or(err, skipped)
 		}
-		p := page{relay: r, target: settings.DeadLetterTopic(&a.Groups[0].Settings)}
+		p := page{relay: r, target: settings.DeadLetterTopic(&a.Group.Settings)}
 		if p.target == "" {
 			return nil
 		}
@@ -53,7 +54,7 @@ func (r *Relay) serve(ctx context.Context, g *proto.GroupInfo) error {
 		if err = cmp.Or(err, r.mark(ctx, g, p.done)); err != nil {
 			return err
 		}
-		q.From, more, done, skipped = a.Next, a.More, done+len(p.done), cmp.Or(skipped, p.skipped)
+		q.From, more, done, skipped = a.Next, a.Next != 0, done+len(p.done), cmp.Or(skipped, p.skipped)
 	}
 	return skipped
 }

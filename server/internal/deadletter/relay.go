@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
@@ -109,14 +110,14 @@ func (r *Relay) Due(ctx context.Context) (time.Duration, bool) {
 
 // groups yields the groups that may have unannounced dead letters.
 func (r *Relay) groups(yield func(*proto.GroupInfo) bool) {
-	for q, more := (proto.Query{Kind: proto.QueryAnnouncing, Max: pageMax}), true; more; {
-		a, _ := r.backend.StaleQuery(q) // it fails only while the node starts or stops
+	for q, more := (query.AnnouncingGroups{Max: pageMax}), true; more; {
+		a, _ := query.With(r.backend.StaleQuery, q) // it fails only while the node starts or stops
 		for i := range a.Groups {
 			if !yield(&a.Groups[i]) {
 				return
 			}
 		}
-		q.From, more = a.Next, a.More
+		q.From, more = a.Next, a.Next != 0
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/documents"
 	"tercet.dev/tercet/server/wire/preview"
@@ -38,9 +39,9 @@ func checkReplay(query documents.Query, receive *proto.Receive) error {
 	return nil
 }
 
-func listGroups(query documents.Query, topic string) (groups []proto.GroupInfo, _ error) {
-	for q := (proto.Query{Kind: proto.QueryGroups, Topic: topic, Max: 1000}); ; q.After = groups[len(groups)-1].Name {
-		a, err := query(q)
+func listGroups(read documents.Query, topic string) (groups []proto.GroupInfo, _ error) {
+	for q := (query.Groups{Topic: topic, Max: query.PageMax}); ; q.After = groups[len(groups)-1].Name {
+		a, err := query.With(read, q)
 		if errs.CodeOf(err) == errs.TopicNotFound {
 			return nil, nil
 		}
@@ -52,14 +53,14 @@ func listGroups(query documents.Query, topic string) (groups []proto.GroupInfo, 
 }
 
 // hasAcknowledged reports whether a group has acknowledged a stored message of the receive's deployment.
-func hasAcknowledged(query documents.Query, receive *proto.Receive, group string) (bool, error) {
-	q := proto.Query{Kind: proto.QueryBrowse, Topic: receive.Topic, Group: group, Max: 1, Filter: proto.MessageFilter{State: proto.StateAcknowledged}}
+func hasAcknowledged(read documents.Query, receive *proto.Receive, group string) (bool, error) {
+	q := query.Browse{Topic: receive.Topic, Group: group, Max: 1, Filter: proto.MessageFilter{State: proto.StateAcknowledged}}
 	if receive.Deployment != "" {
-		q.Max = 1000
+		q.Max = query.PageMax
 	}
 	received := func(d proto.Delivery) bool { return receive.Deployment == "" || d.Deployment == receive.Deployment }
 	for range searchQueriesMax {
-		a, err := query(q)
+		a, err := query.With(read, q)
 		if found := slices.ContainsFunc(a.Messages, received); found || err != nil || a.Next == 0 {
 			return found, err
 		}

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
@@ -25,9 +26,9 @@ import (
 const keyPrefix = "~declared/"
 
 // readAll returns the declarations of all sources.
-func readAll(query documents.Query) (all []wire.Declaration, _ error) {
-	for q := (proto.Query{Kind: proto.QueryDocuments, Table: push.Table, After: keyPrefix, Max: 1000}); ; {
-		a, err := query(q)
+func readAll(read documents.Query) (all []wire.Declaration, _ error) {
+	for q := (query.Documents{Table: push.Table, After: keyPrefix, Max: query.PageMax}); ; {
+		a, err := query.With(read, q)
 		if err != nil {
 			return nil, err
 		}

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/kv"
-	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -35,12 +35,12 @@ func (k *keys) call(command, key string, args ...string) (kv.Value, bool) {
 		return kv.Null, false
 	}
 	// With this Max, the engine refuses a read that would need a snapshot.
-	a, err := k.Node.StaleQuery(proto.Query{Kind: proto.QueryCall, DB: k.db, Max: limits.StepWorkMax,
-		Stream: &proto.StreamQuery{Keys: append([]string{command, key}, args...)}})
+	q := query.Call{DB: k.db, Args: append([]string{command, key}, args...), Max: limits.StepWorkMax}
+	a, err := query.With(k.Node.StaleQuery, q)
 	if err != nil {
 		return kv.Null, false
 	}
-	reply, err := kv.Decode(a.Stream.Value)
+	reply, err := kv.Decode(a.Value)
 	return reply, err == nil && reply.Type != kv.TypeError
 }
 

@@ -7,7 +7,7 @@ import (
 	"strconv"
 
 	"tercet.dev/tercet/engine/kv"
-	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/glob"
 	"tercet.dev/tercet/raft/access/need"
@@ -102,7 +102,7 @@ func (m *Monitor) serveList(c *server.Call) (int, any, error) {
 			return 0, nil, notReady
 		}
 		// A follower answers this once it has applied all acknowledged writes.
-		if _, err := m.search.Node.Query(c.Context(), proto.Query{Kind: proto.QueryDBSize}); err != nil {
+		if _, err := query.Read(c.Context(), m.search.Node, query.DBSize{}); err != nil {
 			return 0, nil, err
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/kv"
-	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/internal/sys/hostclock"
 )
@@ -112,11 +112,11 @@ func (s *search) run(endSprint func()) {
 func (s *search) scan(proceed func() bool) bool {
 	for db := range uint8(kv.Databases) {
 		for cursor := uint64(0); ; {
-			a, err := s.Node.StaleQuery(proto.Query{Kind: proto.QueryScan, DB: db, Stream: &proto.StreamQuery{Cursor: cursor, Count: keysPerStep}})
+			page, err := query.With(s.Node.StaleQuery, query.Scan{DB: db, Cursor: cursor, Count: keysPerStep})
 			if err != nil {
 				return false
 			}
-			for _, key := range a.Stream.Keys {
+			for _, key := range page.Keys {
 				for _, f := range frameworks {
 					if root, ok := f.rootOfKey(key.Name, key.Type); ok {
 						s.try(site{f, db, root})
@@ -126,7 +126,7 @@ func (s *search) scan(proceed func() bool) bool {
 			if !proceed() {
 				return false
 			}
-			cursor = a.Stream.Next
+			cursor = page.Next
 			if cursor == 0 {
 				break
 			}
@@ -138,7 +138,7 @@ func (s *search) scan(proceed func() bool) bool {
 // guess tries the roots that a function returns for each framework, in all databases. It reports whether it has found a new site.
 func (s *search) guess(roots func(*framework) []string) (found bool) {
 	for db := range uint8(kv.Databases) {
-		if a, err := s.Node.StaleQuery(proto.Query{Kind: proto.QueryDBSize, DB: db}); err != nil || a.Stream.Count == 0 {
+		if n, err := query.With(s.Node.StaleQuery, query.DBSize{DB: db}); err != nil || n == 0 {
 			continue
 		}
 		for _, f := range frameworks {

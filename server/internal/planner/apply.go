@@ -20,7 +20,7 @@ type Reader interface {
 	// For both, "" means those that no pinned subscription takes.
 	Group(topic, group, deployment string) *proto.GroupInfo
 	Left(topic, group, deployment string) wire.DrainGroup
-	// Overlap returns one page of an proto.QueryOverlap, and the start of the next or 0.
+	// Overlap returns one page of a query.Overlap, and the start of the next or 0.
 	Overlap(topic, group, deployment string, o inventory.Overlap, from uint64) (count, next uint64)
 	// Unfinished returns the groups in which each deployment may have work.
 	Unfinished(deployments []string) map[string][]inventory.Group

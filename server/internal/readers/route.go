@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"time"
 
-	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/raft/access/need"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/auth"
@@ -18,19 +18,20 @@ var openAPI []byte
 // Extension returns GET /v1/topics/{topic}/readers. It shows no payload, so the monitor scope suffices.
 func Extension(t *Table, backend server.Backend) server.Extension {
 	show := func(c *server.Call) (int, any, error) {
-		q := proto.Query{Kind: proto.QueryPeek, Topic: c.Param("topic"), Group: c.Query().Get("group"), Max: 1}
-		if q.Group == "" {
-			q.Kind = proto.QueryBrowse
+		topic, group := c.Param("topic"), c.Query().Get("group")
+		var q query.Request[query.MessagePage] = query.Peek{Topic: topic, Group: group, Max: 1}
+		if group == "" {
+			q = query.Browse{Topic: topic, Max: 1}
 		}
-		answer, err := backend.Query(c.Context(), q)
+		answer, err := query.Read(c.Context(), backend, q)
 		if err != nil || len(answer.Messages) == 0 {
-			return http.StatusOK, wire.Readers{AskedSecondsAgo: t.secondsSince(subject{q.Topic, q.Group, ""})}, err
+			return http.StatusOK, wire.Readers{AskedSecondsAgo: t.secondsSince(subject{topic, group, ""})}, err
 		}
 		m := &answer.Messages[0]
 		return http.StatusOK, wire.Readers{
 			PublishedAt: timeOf(m.PublishedAt), ExpiresAt: timeOf(m.ExpiresAt), DeploymentID: m.Deployment,
-			AskedSecondsAgo:  t.secondsSince(subject{q.Topic, q.Group, ""}, subject{q.Topic, q.Group, m.Deployment}),
-			PinnedSecondsAgo: t.secondsSince(subject{q.Topic, q.Group, anyPinned}),
+			AskedSecondsAgo:  t.secondsSince(subject{topic, group, ""}, subject{topic, group, m.Deployment}),
+			PinnedSecondsAgo: t.secondsSince(subject{topic, group, anyPinned}),
 		}, nil
 	}
 	return server.Extension{OpenAPI: openAPI, Routes: []server.Route{

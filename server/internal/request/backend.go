@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
@@ -59,41 +60,39 @@ func (x *Context) ResultError(r *proto.Result) *errs.Error {
 }
 
 // Query reads the engine's state. A GET with ?stale=true reads this node's copy, which needs no quorum and may lack recent changes.
-func (x *Context) Query(ctx context.Context, q proto.Query) (answer proto.Answer, e *errs.Error) {
-	var err error
-	if x.Cluster != nil && x.Needs.Alone() && x.R.URL.Query().Get("stale") == "true" {
-		answer, err = x.Cluster.StaleQuery(q)
-	} else if x.Cells != nil && x.Op.Publishes() && q.Kind == proto.QueryTopic { // it needs the settings, not the counts
-		answer, err = x.Cells.QueryOpen(ctx, q)
-	} else {
-		answer, err = x.Backend.Query(ctx, q)
-	}
+func (x *Context) Query[A any, R query.Request[A]](ctx context.Context, r R) (A, *errs.Error) {
+	answer, err := query.With(func(q proto.Query) (proto.Answer, error) {
+		switch {
+		case x.Cluster != nil && x.Needs.Alone() && x.R.URL.Query().Get("stale") == "true":
+			return x.Cluster.StaleQuery(q)
+		case x.Cells != nil && x.Op.Publishes() && q.Kind == proto.QueryTopic: // it needs the settings, not the counts
+			return x.Cells.QueryOpen(ctx, q)
+		}
+		return x.Backend.Query(ctx, q)
+	}, r)
 	if err != nil {
-		e = errs.From(err)
+		return answer, errs.From(err)
 	}
-	return answer, e
+	return answer, nil
 }
 
 // QueryInSlot runs Query under the request timeout, counted against the limit on concurrent commands.
-func (x *Context) QueryInSlot(q proto.Query) (proto.Answer, *errs.Error) {
+func (x *Context) QueryInSlot[A any, R query.Request[A]](r R) (answer A, _ *errs.Error) {
 	if e := x.TakeSlot(); e != nil {
-		return proto.Answer{}, e
+		return answer, e
 	}
 	ctx, cancel := x.CommandContext()
 	defer cancel()
-	return x.Query(ctx, q)
+	return x.Query(ctx, r)
 }
 
 // QueryTopic reads the topic that the path names.
 func (x *Context) QueryTopic(ctx context.Context) (*proto.TopicInfo, *errs.Error) {
-	answer, e := x.Query(ctx, proto.Query{Kind: proto.QueryTopic, Topic: x.Topic, Max: 1})
-	if e == nil && len(answer.Topics) == 0 {
-		e = errs.Of(errs.TopicNotFound)
-	}
+	t, e := x.Query(ctx, query.Topic{Name: x.Topic})
 	if e != nil {
 		return nil, e
 	}
-	return &answer.Topics[0], nil
+	return &t, nil
 }
 
 // Sealer returns the encoder of message IDs and receipt handles. It fails until the node has learned the cluster's secret.

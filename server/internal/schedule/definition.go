@@ -15,6 +15,7 @@ import (
 	"unicode"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server"
@@ -95,11 +96,11 @@ func (d *definition) checkRetention(ctx context.Context, b Backend) error {
 	if d.RetentionSeconds <= usualMax {
 		return nil
 	}
-	a, err := b.Query(ctx, proto.Query{Kind: proto.QueryTopic, Topic: d.Topic})
+	t, err := query.Read(ctx, b, query.Topic{Name: d.Topic})
 	if err != nil && errs.CodeOf(err) != errs.TopicNotFound {
 		return err
 	}
-	if len(a.Topics) == 0 || a.Topics[0].Settings.RetentionMax <= limits.RetentionMax {
+	if t.Settings.RetentionMax <= limits.RetentionMax {
 		return errs.New(errs.InvalidBody, "retentionSeconds above %d needs a topic whose retentionMaxSeconds is raised", usualMax)
 	}
 	return nil

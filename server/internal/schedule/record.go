@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
@@ -116,11 +117,11 @@ func (r *record) setPaused(paused bool, now time.Time) {
 
 // find reads a schedule linearizably. It returns nil if there is none.
 func find(ctx context.Context, b Backend, name string) (*record, error) {
-	a, err := b.Query(ctx, proto.Query{Kind: proto.QueryDocuments, Table: table, Key: name, Max: 1})
-	if err != nil || len(a.Documents) == 0 {
+	stored, err := query.Read(ctx, b, query.Document{Table: table, Key: name})
+	if stored == nil {
 		return nil, err
 	}
-	return decode(&a.Documents[0])
+	return decode(stored)
 }
 
 // documents yields the stored schedules whose names sort after a name, in order. It ends after an error.
@@ -128,7 +129,7 @@ func documents(ctx context.Context, b Backend, after string) iter.Seq2[*proto.St
 	return func(yield func(*proto.StoredDocument, error) bool) {
 		for more := true; more; {
 			pageCtx, cancel := context.WithTimeout(ctx, commandTimeout)
-			page, err := b.Query(pageCtx, proto.Query{Kind: proto.QueryDocuments, Table: table, After: after, Max: pageMax})
+			page, err := query.Read(pageCtx, b, query.Documents{Table: table, After: after, Max: pageMax})
 			cancel()
 			if err != nil {
 				yield(nil, err)

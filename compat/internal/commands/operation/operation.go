@@ -9,6 +9,8 @@ import (
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/notify"
+	"tercet.dev/tercet/engine/proto/query"
+	"tercet.dev/tercet/internal/errs"
 )
 
 // Op is what a command asks of the engine: a command or a query.
@@ -43,16 +45,27 @@ func (op *Op) Encode() []byte {
 	return op.Command.AppendTo(make([]byte, 0, op.Size+64))
 }
 
+// Read returns the operation of a query that does not block. Unless the result's code is OK, format gets a zero answer.
+func Read[A any, R query.Request[A]](request R, format func(w *resp.Buffer, r *proto.Result, answer A)) Op {
+	return Op{Query: new(request.Pack()), Block: NoBlock, Format: func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
+		var answer A
+		if r.Code == errs.OK {
+			var err error
+			if answer, err = request.UnpackAnswer(*a); err != nil {
+				r = &proto.Result{Code: errs.CodeOf(err)}
+			}
+		}
+		format(w, r, answer)
+	}}
+}
+
 // KeysQuery returns an operation that looks keys up.
 func KeysQuery(keys []string, format func(w *resp.Buffer, keys []proto.KeyInfo)) Op {
-	return Op{
-		Query: &proto.Query{Kind: proto.QueryKeys, Stream: &proto.StreamQuery{Keys: keys}}, Block: NoBlock,
-		Format: func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
-			if !render.Failed(w, r) {
-				format(w, a.Stream.Keys)
-			}
-		},
-	}
+	return Read(query.Keys{Keys: keys}, func(w *resp.Buffer, r *proto.Result, keys []proto.KeyInfo) {
+		if !render.Failed(w, r) {
+			format(w, keys)
+		}
+	})
 }
 
 // Auditing says when a command writes an audit line to the node's log, like changes under /v1. Commands are audited if they change

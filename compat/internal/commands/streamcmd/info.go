@@ -7,34 +7,34 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 )
 
 func buildXInfoStream(_ *Parser, a [][]byte) (operation.Op, error) {
 	key := string(a[2])
-	sq := &proto.StreamQuery{}
+	q := query.StreamInfo{Key: key}
 	if len(a) > 3 {
 		noKey := func(w *resp.Buffer, _ bool) { w.Error(render.ErrNoKey) }
 		if len(a) != 4 && len(a) != 6 || !command.Is(a[3], "full") || len(a) == 6 && !command.Is(a[4], "count") {
 			return unlessMissing(key, "", render.SubcommandSyntax(a), noKey), nil
 		}
-		sq.Full, sq.Count = true, 10
+		q.Full, q.Count = true, 10
 		if len(a) == 6 {
 			n, ok := resp.ParseInt(a[5])
 			if !ok {
 				return unlessMissing(key, "", argv.ErrNotInteger, noKey), nil
 			}
 			if n >= 0 {
-				sq.Count = uint64(n)
+				q.Count = uint64(n)
 			}
 		}
 	}
-	return operation.Op{Query: &proto.Query{Kind: proto.QueryStreamInfo, Topic: key, Stream: sq}, Block: operation.NoBlock,
-		Format: func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
-			if !render.Failed(w, r) {
-				writeStreamInfo(w, a.Stream.Info, sq.Full)
-			}
-		}}, nil
+	return operation.Read(q, func(w *resp.Buffer, r *proto.Result, info *proto.StreamInfo) {
+		if !render.Failed(w, r) {
+			writeStreamInfo(w, info, q.Full)
+		}
+	}), nil
 }
 
 func writeStreamInfo(w *resp.Buffer, s *proto.StreamInfo, full bool) {
@@ -123,36 +123,34 @@ func writeUnknown(w *resp.Buffer, n int64) {
 }
 
 func buildXInfoGroups(_ *Parser, a [][]byte) (operation.Op, error) {
-	return operation.Op{Query: &proto.Query{Kind: proto.QueryStreamGroups, Topic: string(a[2]), Stream: &proto.StreamQuery{}}, Block: operation.NoBlock,
-		Format: func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
-			if render.Failed(w, r) {
-				return
-			}
-			w.Array(len(a.Stream.Info.Groups))
-			for _, g := range a.Stream.Info.Groups {
-				render.Map(w,
-					"name", g.Name,
-					"consumers", g.ConsumerCount,
-					"pending", g.Pending,
-					"last-delivered-id", g.LastDelivered,
-					"entries-read", func() { writeUnknown(w, g.EntriesRead) },
-					"lag", func() { writeUnknown(w, g.Lag) })
-			}
-		}}, nil
+	return operation.Read(query.StreamGroups{Key: string(a[2])}, func(w *resp.Buffer, r *proto.Result, groups []proto.StreamGroupInfo) {
+		if render.Failed(w, r) {
+			return
+		}
+		w.Array(len(groups))
+		for _, g := range groups {
+			render.Map(w,
+				"name", g.Name,
+				"consumers", g.ConsumerCount,
+				"pending", g.Pending,
+				"last-delivered-id", g.LastDelivered,
+				"entries-read", func() { writeUnknown(w, g.EntriesRead) },
+				"lag", func() { writeUnknown(w, g.Lag) })
+		}
+	}), nil
 }
 
 func buildXInfoConsumers(_ *Parser, a [][]byte) (operation.Op, error) {
 	key, group := string(a[2]), string(a[3])
-	return operation.Op{Query: &proto.Query{Kind: proto.QueryStreamConsumers, Topic: key, Group: group, Stream: &proto.StreamQuery{}}, Block: operation.NoBlock,
-		Format: func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
-			if r.Code == errs.GroupNotFound {
-				w.Error(errNoGroupOfKey(key, group))
-			} else if !render.Failed(w, r) {
-				consumers := a.Stream.Info.Groups[0].Consumers
-				w.Array(len(consumers))
-				for _, k := range consumers {
-					render.Map(w, "name", k.Name, "pending", k.Pending, "idle", k.Idle, "inactive", max(k.Inactive, -1))
-				}
+	q := query.StreamConsumers{Key: key, Group: group}
+	return operation.Read(q, func(w *resp.Buffer, r *proto.Result, g query.GroupConsumers) {
+		if r.Code == errs.GroupNotFound {
+			w.Error(errNoGroupOfKey(key, group))
+		} else if !render.Failed(w, r) {
+			w.Array(len(g.Consumers))
+			for _, k := range g.Consumers {
+				render.Map(w, "name", k.Name, "pending", k.Pending, "idle", k.Idle, "inactive", max(k.Inactive, -1))
 			}
-		}}, nil
+		}
+	}), nil
 }

@@ -7,6 +7,7 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -22,21 +23,17 @@ func unlessMissing(key, group, text string, missing func(w *resp.Buffer, hasKey 
 			}
 		})
 	}
-	return operation.Op{
-		Query: &proto.Query{Kind: proto.QueryStreamGroups, Topic: key, Stream: &proto.StreamQuery{}},
-		Block: operation.NoBlock,
-		Format: func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
-			switch {
-			case r.Code == errs.TopicNotFound:
-				missing(w, false)
-			case render.Failed(w, r):
-			case hasGroup(a, group):
-				w.Error(text)
-			default:
-				missing(w, true)
-			}
-		},
-	}
+	return operation.Read(query.StreamGroups{Key: key}, func(w *resp.Buffer, r *proto.Result, groups []proto.StreamGroupInfo) {
+		switch {
+		case r.Code == errs.TopicNotFound:
+			missing(w, false)
+		case render.Failed(w, r):
+		case hasGroup(groups, group):
+			w.Error(text)
+		default:
+			missing(w, true)
+		}
+	})
 }
 
 // streamExists returns an operation that looks up a key and calls reply with the result. A key of another type gets WRONGTYPE instead.
@@ -55,8 +52,8 @@ func isOtherType(k proto.KeyInfo) bool {
 	return k.Type != proto.KeyNone && k.Type != proto.KeyStream
 }
 
-func hasGroup(a *proto.Answer, name string) bool {
-	return slices.ContainsFunc(a.Stream.Info.Groups, func(g proto.StreamGroupInfo) bool { return g.Name == name })
+func hasGroup(groups []proto.StreamGroupInfo, name string) bool {
+	return slices.ContainsFunc(groups, func(g proto.StreamGroupInfo) bool { return g.Name == name })
 }
 
 func missingIsZero(w *resp.Buffer, _ bool) { w.Int(0) }

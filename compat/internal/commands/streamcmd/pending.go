@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 )
 
 func buildXAck(_ *Parser, a [][]byte) (operation.Op, error) {
@@ -159,19 +160,19 @@ func buildXPending(_ *Parser, a [][]byte) (operation.Op, error) {
 	if len(a) != 3 && (len(a) < 6 || len(a) > 9) {
 		return fail(argv.ErrSyntax)
 	}
+	summary := query.Pending{Key: key, Group: group}
 	if len(a) == 3 {
-		return operation.Op{Query: &proto.Query{Kind: proto.QueryPending, Topic: key, Group: group}, Block: operation.NoBlock,
-			Format: func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
-				if !noGroup(w, r, key, group) {
-					writePendingSummary(w, a.Stream.Pending)
-				}
-			}}, nil
+		return operation.Read(summary, func(w *resp.Buffer, r *proto.Result, p proto.PendingInfo) {
+			if !noGroup(w, r, key, group) {
+				writePendingSummary(w, &p)
+			}
+		}), nil
 	}
-	sq := &proto.StreamQuery{}
+	asked := query.PendingRange{Key: key, Group: group}
 	at := 3
 	var ok bool
 	if command.Is(a[3], "idle") {
-		if sq.MinIdle, ok = resp.ParseInt(a[4]); !ok {
+		if asked.MinIdle, ok = resp.ParseInt(a[4]); !ok {
 			return fail(argv.ErrNotInteger)
 		}
 		if len(a) < 8 {
@@ -184,20 +185,20 @@ func buildXPending(_ *Parser, a [][]byte) (operation.Op, error) {
 		return fail(argv.ErrNotInteger)
 	}
 	var text string
-	sq.Start, sq.End, text = parseRange(a[at], a[at+1])
+	asked.Start, asked.End, text = parseRange(a[at], a[at+1])
 	if text != "" {
 		return fail(text)
 	}
 	if at+3 < len(a) {
-		sq.Consumer = string(a[at+3])
+		asked.Consumer = string(a[at+3])
 	}
 	hasConsumer := at+3 < len(a)
-	sq.Count = uint64(max(count, 0))
-	none := count <= 0 || hasConsumer && sq.Consumer == ""
-	q := &proto.Query{Kind: proto.QueryPendingRange, Topic: key, Group: group, Stream: sq}
+	asked.Count = uint64(max(count, 0))
+	none := count <= 0 || hasConsumer && asked.Consumer == ""
+	q := new(asked.Pack())
 	if none {
 		// The result is empty, but a missing group is still an error.
-		q = &proto.Query{Kind: proto.QueryPending, Topic: key, Group: group}
+		*q = summary.Pack()
 	}
 	return operation.Op{Query: q, Block: operation.NoBlock, Format: func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
 		switch {
@@ -207,7 +208,7 @@ func buildXPending(_ *Parser, a [][]byte) (operation.Op, error) {
 		case IsTruncated(q, a):
 			w.Error(ErrRangeTooLarge)
 		default:
-			entries := a.Stream.Pending.Entries
+			entries, _ := query.PendingRange{}.UnpackAnswer(*a)
 			w.Array(len(entries))
 			for i := range entries {
 				e := &entries[i]

@@ -10,17 +10,19 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
 
 func buildXLen(_ *Parser, a [][]byte) (operation.Op, error) {
 	return operation.Op{
-		Query: &proto.Query{Kind: proto.QueryStreamLen, Topic: string(a[1])}, Block: operation.NoBlock,
+		Query: new(query.StreamLen{Key: string(a[1])}.Pack()), Block: operation.NoBlock,
 		Format: func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
 			switch r.Code {
 			case errs.OK:
-				w.Int(int64(a.Stream.Count))
+				n, _ := query.StreamLen{}.UnpackAnswer(*a)
+				w.Int(int64(n))
 			case errs.TopicNotFound:
 				w.Int(0)
 			default:
@@ -52,10 +54,10 @@ func buildRange(reverse bool) func(*Parser, [][]byte) (operation.Op, error) {
 			}
 			count = max(n, 0)
 		}
-		q := &proto.Query{Kind: proto.QueryStreamRange, Topic: string(a[1]), Stream: &proto.StreamQuery{Start: start, End: end, Reverse: reverse}}
+		q := query.StreamRange{Key: string(a[1]), Start: start, End: end, Count: uint64(max(count, 0)), Reverse: reverse}
 		if count == 0 {
 			// COUNT 0 returns no entries, but the reply still depends on the key's existence and type.
-			return streamExists(q.Topic, func(w *resp.Buffer, exists bool) {
+			return streamExists(q.Key, func(w *resp.Buffer, exists bool) {
 				if exists {
 					w.NullArray()
 				} else {
@@ -63,8 +65,7 @@ func buildRange(reverse bool) func(*Parser, [][]byte) (operation.Op, error) {
 				}
 			}), nil
 		}
-		q.Stream.Count = uint64(max(count, 0))
-		return operation.Op{Query: q, Block: operation.NoBlock, Format: formatRange}, nil
+		return operation.Op{Query: new(q.Pack()), Block: operation.NoBlock, Format: formatRange}, nil
 	}
 }
 
@@ -74,21 +75,25 @@ const ErrRangeTooLarge = "ERR the reply would be too large, use COUNT or a narro
 // formatRange writes the reply to XRANGE. A truncated result is an error, because the client would take it
 // for the whole range.
 func formatRange(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
+	var read proto.StreamRead
+	if r.Code == errs.OK {
+		read, _ = query.StreamRange{}.UnpackAnswer(*a)
+	}
 	switch {
-	case r.Code == errs.TopicNotFound, r.Code == errs.OK && len(a.Stream.Reads) == 0:
+	case r.Code == errs.TopicNotFound:
 		w.Array(0)
-	case render.Failed(w, r), lostParts(w, a):
-	case a.Stream.Reads[0].Cut:
+	case render.Failed(w, r), lostParts(w, read):
+	case read.Cut:
 		w.Error(ErrRangeTooLarge)
 	default:
-		writeEntries(w, a.Stream.Reads[0].Entries, false)
+		writeEntries(w, read.Entries, false)
 	}
 }
 
 // lostParts writes an error if a large entry was deleted before its parts were loaded. That is left only to the reads of a transaction,
 // which cannot be repeated.
-func lostParts(w *resp.Buffer, a *proto.Answer) bool {
-	for _, read := range a.Stream.Reads {
+func lostParts(w *resp.Buffer, reads ...proto.StreamRead) bool {
+	for _, read := range reads {
 		for i := range read.Entries {
 			if read.Entries[i].Deleted {
 				w.Error("ERR a large entry was removed during the read") // TRYAGAIN could make a client repeat the writes

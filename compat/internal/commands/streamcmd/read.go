@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -139,8 +140,8 @@ func buildXRead(_ *Parser, a [][]byte) (operation.Op, error) {
 			}
 		}
 	}
-	q := &proto.Query{Kind: proto.QueryStreamRead, Stream: &proto.StreamQuery{Streams: positions, Count: uint64(r.count), Total: r.total, Size: r.size}}
-	return operation.Op{Query: q, Block: r.block, Format: formatRead}, nil
+	q := query.StreamRead{Streams: positions, Count: uint64(r.count), Total: r.total, Size: r.size}
+	return operation.Op{Query: new(q.Pack()), Block: r.block, Format: formatRead}, nil
 }
 
 // readIDError returns the operation for an XREAD whose last key has an invalid ID. It replies WRONGTYPE if any of the keys is not a stream,
@@ -161,8 +162,12 @@ func HasEntries(reads []proto.StreamRead) bool {
 }
 
 func formatRead(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
-	if !render.Failed(w, r) && !lostParts(w, a) {
-		writeReads(w, a.Stream.Reads, false, nil)
+	if render.Failed(w, r) {
+		return
+	}
+	reads, _ := query.StreamRead{}.UnpackAnswer(*a)
+	if !lostParts(w, reads...) {
+		writeReads(w, reads, false, nil)
 	}
 }
 
@@ -255,8 +260,8 @@ func buildXReadGroup(parser *Parser, a [][]byte) (operation.Op, error) {
 // group is missing, as Valkey does, and otherwise with the error text.
 func (parser *Parser) readGroupIDError(keys [][]byte, group, text string) operation.Op {
 	for _, k := range keys[:len(keys)-1] {
-		a, err := parser.Query(&proto.Query{Kind: proto.QueryStreamGroups, Topic: string(k), Stream: &proto.StreamQuery{}})
-		if err != nil || !hasGroup(&a, group) {
+		groups, err := query.With(parser.Query, query.StreamGroups{Key: string(k)})
+		if err != nil || !hasGroup(groups, group) {
 			keys = [][]byte{k}
 			break
 		}

@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 )
@@ -146,16 +147,11 @@ func buildSetGroup(parser *Parser, a [][]byte) (operation.Op, error) {
 
 func buildGetGroup(_ *Parser, a [][]byte) (operation.Op, error) {
 	key, group := string(a[2]), string(a[3])
-	return operation.Op{Query: &proto.Query{Kind: proto.QueryGroup, Topic: key, Group: group}, Block: operation.NoBlock,
-		Format: func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
-			switch {
-			case noGroup(w, r, key, group):
-			case len(a.Groups) != 1:
-				w.Error(errNoGroup(key, group))
-			default:
-				writeSettings(w, settings.Groups, &a.Groups[0].Settings, "parked", int64(a.Groups[0].Parked))
-			}
-		}}, nil
+	return operation.Read(query.Group{Topic: key, Group: group}, func(w *resp.Buffer, r *proto.Result, g proto.GroupInfo) {
+		if !noGroup(w, r, key, group) {
+			writeSettings(w, settings.Groups, &g.Settings, "parked", int64(g.Parked))
+		}
+	}), nil
 }
 
 func buildSetStream(parser *Parser, a [][]byte) (operation.Op, error) {
@@ -169,14 +165,9 @@ func buildSetStream(parser *Parser, a [][]byte) (operation.Op, error) {
 }
 
 func buildGetStream(_ *Parser, a [][]byte) (operation.Op, error) {
-	return operation.Op{Query: &proto.Query{Kind: proto.QueryTopic, Topic: string(a[2])}, Block: operation.NoBlock,
-		Format: func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
-			switch {
-			case render.Failed(w, r):
-			case len(a.Topics) != 1:
-				w.Error(render.ErrNoKey)
-			default:
-				writeSettings(w, settings.Topics, &a.Topics[0].Settings, "delayed", int64(a.Topics[0].Delayed))
-			}
-		}}, nil
+	return operation.Read(query.Topic{Name: string(a[2])}, func(w *resp.Buffer, r *proto.Result, t proto.TopicInfo) {
+		if !render.Failed(w, r) {
+			writeSettings(w, settings.Topics, &t.Settings, "delayed", int64(t.Delayed))
+		}
+	}), nil
 }

@@ -19,7 +19,7 @@ import (
 type Parser struct {
 	Cluster *clusterstate.Cache
 	// Query reads the state that the command would see. It only decides between two errors.
-	Query func(*proto.Query) (proto.Answer, error)
+	Query func(proto.Query) (proto.Answer, error)
 	// add is reused for each XADD, which then allocates nothing.
 	add proto.StreamAdd
 }

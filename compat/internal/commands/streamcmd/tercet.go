@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -23,7 +24,7 @@ func secondsOf(d time.Duration) int64 { return int64(d / time.Second) }
 
 func buildParked(_ *Parser, a [][]byte) (operation.Op, error) {
 	key, group := string(a[2]), string(a[3])
-	sq := &proto.StreamQuery{Count: 10}
+	q := query.StreamDeadLetters{Key: key, Group: group, Count: 10}
 	for i := 4; i < len(a); i += 2 {
 		if i+1 == len(a) {
 			return fail(argv.ErrSyntax)
@@ -34,39 +35,38 @@ func buildParked(_ *Parser, a [][]byte) (operation.Op, error) {
 		}
 		switch {
 		case command.Is(a[i], "from") && n >= 0:
-			sq.Cursor = uint64(n)
+			q.From = uint64(n)
 		case command.Is(a[i], "count") && n > 0:
-			sq.Count = uint64(min(n, limits.ParkedPerCommandMax))
+			q.Count = uint64(min(n, limits.ParkedPerCommandMax))
 		default:
 			return fail(argv.ErrSyntax)
 		}
 	}
-	return operation.Op{Query: &proto.Query{Kind: proto.QueryStreamParked, Topic: key, Group: group, Stream: sq}, Block: operation.NoBlock,
-		Format: func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
-			if noGroup(w, r, key, group) {
-				return
+	return operation.Read(q, func(w *resp.Buffer, r *proto.Result, page query.DeadEntryPage) {
+		if noGroup(w, r, key, group) {
+			return
+		}
+		w.Array(2)
+		w.Uint(page.Next)
+		parked := page.Entries
+		w.Array(len(parked))
+		for i := range parked {
+			p := &parked[i]
+			w.Array(5)
+			render.ID(w, p.Entry.ID)
+			w.Array(len(p.Entry.Fields))
+			for _, f := range p.Entry.Fields {
+				w.Bulk(f)
 			}
-			w.Array(2)
-			w.Uint(a.Stream.Next)
-			parked := a.Stream.Parked
-			w.Array(len(parked))
-			for i := range parked {
-				p := &parked[i]
-				w.Array(5)
-				render.ID(w, p.Entry.ID)
-				w.Array(len(p.Entry.Fields))
-				for _, f := range p.Entry.Fields {
-					w.Bulk(f)
-				}
-				w.Int(int64(p.Entry.Count))
-				w.Int(p.Entry.Idle)
-				if p.Error == "" {
-					w.Null()
-				} else {
-					w.String(p.Error)
-				}
+			w.Int(int64(p.Entry.Count))
+			w.Int(p.Entry.Idle)
+			if p.Error == "" {
+				w.Null()
+			} else {
+				w.String(p.Error)
 			}
-		}}, nil
+		}
+	}), nil
 }
 
 func buildParkedOp(op proto.ParkedOp) func(*Parser, [][]byte) (operation.Op, error) {

@@ -7,6 +7,7 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/internal/conn/replies"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 )
 
 // load moves a result's rest, with its fields, to its Reads or Entries. It reports whether it has loaded all pages. If not, the result
@@ -63,11 +64,11 @@ func (b *builder) loadEntries(key string, entries []proto.StreamEntry) ([]proto.
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), b.Timeout)
 	defer cancel()
-	a, err := b.Backend.Query(ctx, proto.Query{Kind: proto.QueryStreamRest, Topic: key, Stream: &proto.StreamQuery{Entries: entries}})
+	loaded, err := query.Read(ctx, b.Backend, query.StreamRest{Key: key, Entries: entries})
 	if err != nil {
 		return nil, err
 	}
-	return a.Stream.Reads[0].Entries, b.assemble(&proto.StreamResult{Reads: a.Stream.Reads})
+	return loaded, b.assemble(&proto.StreamResult{Reads: []proto.StreamRead{{Entries: loaded}}})
 }
 
 // assemble loads the entries that are stored in parts, and adds r to the reply's size.

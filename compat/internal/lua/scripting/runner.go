@@ -92,7 +92,7 @@ func NewRunner(config Config) *Runner {
 	log := func(level int, message string) { r.Log(level, message) }
 	r.keyless, r.functions.r = keyless.NewRunner(log), r
 	r.request = script.Request{Immutable: true, Transient: true, Call: r.callImmutably, Allowed: r.allowed, Log: log}
-	r.streams = streamcmd.Parser{Cluster: r.Cluster, Query: func(q *proto.Query) (proto.Answer, error) { return r.spec.Query(q) }}
+	r.streams = streamcmd.Parser{Cluster: r.Cluster, Query: func(q proto.Query) (proto.Answer, error) { return r.spec.Query(&q) }}
 	return r
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/compat/internal/commands/command"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 )
 
 // Table holds the counters. It is safe for concurrent use.
@@ -41,16 +42,16 @@ func (c *Command) Replied(replies []byte, n int) {
 }
 
 // Answered counts the keys that a read has looked up.
-func (t *Table) Answered(kind proto.QueryKind, a *proto.StreamAnswer) {
+func (t *Table) Answered(kind proto.QueryKind, a *proto.Answer) {
 	switch kind {
 	case proto.QueryCall:
-		t.Hits.Add(a.Count)
-		t.Misses.Add(a.Next)
-	case proto.QueryString:
-		t.lookedUp(a.Value != nil)
+		reply, _ := query.Call{}.UnpackAnswer(*a)
+		t.Hits.Add(reply.Hits)
+		t.Misses.Add(reply.Misses)
 	case proto.QueryKeys:
-		for i := range a.Keys {
-			t.lookedUp(a.Keys[i].Type != proto.KeyNone)
+		keys, _ := query.Keys{}.UnpackAnswer(*a)
+		for i := range keys {
+			t.lookedUp(keys[i].Type != proto.KeyNone)
 		}
 	}
 }

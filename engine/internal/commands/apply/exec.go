@@ -175,7 +175,7 @@ func execRead(sh *shard.Shard, it *proto.ExecItem, r *proto.ExecResult, room *pr
 	q.Now = sh.Store.Stamp.Cluster
 	var a proto.Answer
 	if settings {
-		a, _, err = queue.Query(sh, &q)
+		a, err = queue.Answer(sh, &q)
 	} else if a, err = stream.AnswerStream(sh, &q, &proto.ReplyBudget{Left: proto.AnswerBytes}); err == nil {
 		err = sh.Topics.LoadEntriesLocked(proto.AnswerEntries(a.Stream))
 	}

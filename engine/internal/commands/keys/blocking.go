@@ -6,6 +6,7 @@ import (
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -49,8 +50,9 @@ func Poppable(sh *shard.Shard, key proto.PopKey, now int64) (int, error) {
 		length = "zcard"
 	}
 	db, name := kv.Split(key.Name)
-	var out proto.StreamAnswer // read the key directly instead of through Engine.Query, which may wait for a transaction
-	_, err := ReadSmall(sh, &proto.Query{Kind: proto.QueryCall, DB: uint8(db), Now: now, Stream: &proto.StreamQuery{Keys: []string{length, name}}}, &out)
+	q := query.Call{DB: uint8(db), Args: []string{length, name}}.Pack()
+	q.Now = now
+	out, _, err := ReadSmall(sh, &q) // not through Engine.Query, which may wait for a transaction
 	if errs.CodeOf(err) == errs.WrongType {
 		return -1, nil
 	}

@@ -5,6 +5,7 @@ import (
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -57,31 +58,31 @@ func (k Access) call(c *proto.Call, res *proto.Result) error {
 const smallReply = 32
 
 // answerCall runs a command that only reads. out.Count and out.Next are its keyspace hits and misses.
-func (k Access) answerCall(words []string, out *proto.StreamAnswer) error {
-	args := make([][]byte, len(words))
-	for i, word := range words {
+func (k Access) answerCall(r query.Call) (out query.Reply, _ error) {
+	args := make([][]byte, len(r.Args))
+	for i, word := range r.Args {
 		args[i] = []byte(word)
 	}
 	cmd, err := Callable(k.Level, args, false)
 	if err != nil {
-		return err
+		return out, err
 	}
 	k.Hits, k.Misses = 0, 0
 	reply, err := k.Run(cmd, args)
 	if k.Level >= feature.Level5 { // a client session may record the answer
-		out.Count, out.Next = k.Hits, k.Misses
+		out.Hits, out.Misses = k.Hits, k.Misses
 	}
 	if err != nil && errs.CodeOf(err) != errs.ReplyTooLarge {
-		return err
+		return out, err
 	}
 	if err != nil || reply.MaxSize() > k.Room {
 		if k.Budget != nil {
 			k.Budget.Exceeded = true
 		}
-		return errs.New(errs.ReplyTooLarge, "the reply would be larger than %d MiB: read less at a time", k.Room>>20)
+		return out, errs.New(errs.ReplyTooLarge, "the reply would be larger than %d MiB: read less at a time", k.Room>>20)
 	}
 	out.Value = encodeReply(&reply)
-	return nil
+	return out, nil
 }
 
 func encodeReply(v *kv.Value) []byte { return v.AppendTo(make([]byte, 0, v.MaxSize())) }

@@ -102,8 +102,8 @@ func (k Access) RunOp(op proto.ExecOp) (r proto.ExecResult, err error) {
 	if op.Query == nil {
 		err = k.Apply(op.Command, &r.Result)
 	} else {
-		out := &proto.StreamAnswer{}
-		if err = k.Answer(op.Query, out); err == nil {
+		var out *proto.StreamAnswer
+		if out, err = k.Answer(op.Query); err == nil {
 			r.Answer = &proto.Answer{Stream: out}
 		}
 	}

@@ -16,7 +16,7 @@ import (
 // A format implements the commands and queries for one way to store keys.
 type format interface {
 	apply(sh *shard.Shard, c proto.Command, res *proto.Result) error
-	answer(sh *shard.Shard, q *proto.Query, now int64, out *proto.StreamAnswer) error
+	answer(sh *shard.Shard, q *proto.Query, now int64) (*proto.StreamAnswer, error)
 	stats(ks *keyspace.State) proto.Keyspace
 }
 
@@ -34,8 +34,8 @@ func Apply[C proto.Command](sh *shard.Shard, c C, res *proto.Result) error {
 }
 
 // Answer answers a key query as of cluster time now.
-func Answer(sh *shard.Shard, q *proto.Query, now int64, out *proto.StreamAnswer) error {
-	return formatOf(sh).answer(sh, q, now, out)
+func Answer(sh *shard.Shard, q *proto.Query, now int64) (*proto.StreamAnswer, error) {
+	return formatOf(sh).answer(sh, q, now)
 }
 
 // Stats returns the number of keys and their expiry statistics as of the last applied entry.
@@ -51,10 +51,10 @@ func (rows) apply(sh *shard.Shard, c proto.Command, res *proto.Result) error {
 	return write(sh, c, res)
 }
 
-func (rows) answer(sh *shard.Shard, q *proto.Query, now int64, out *proto.StreamAnswer) error {
+func (rows) answer(sh *shard.Shard, q *proto.Query, now int64) (*proto.StreamAnswer, error) {
 	k := sh.Keyspace.At(0, now)
 	k.Budget = sh.Keyspace.Meter
-	return Access{k, sh}.Answer(q, out)
+	return Access{k, sh}.Answer(q)
 }
 
 // SampleSize is the number of keys sampled for the average TTL. It is small because sampling blocks

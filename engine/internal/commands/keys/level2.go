@@ -181,14 +181,21 @@ func (level2) flush(sh *shard.Shard) {
 	}
 }
 
-func (level2) answer(sh *shard.Shard, q *proto.Query, now int64, out *proto.StreamAnswer) error {
+func (level2) answer(sh *shard.Shard, q *proto.Query, now int64) (*proto.StreamAnswer, error) {
 	switch {
 	case q.Kind == proto.QueryCall: // the command table refuses it
-		return rows{}.answer(sh, q, now, out)
+		return rows{}.answer(sh, q, now)
 	case q.DB != 0:
-		return errs.Of(errs.Unsupported)
+		return nil, errs.Of(errs.Unsupported)
 	}
-	ks, s := sh.Keyspace, cmp.Or(q.Stream, &proto.StreamQuery{})
+	out := new(proto.StreamAnswer)
+	return out, replayRead(sh.Keyspace, q, now, out)
+}
+
+// replayRead answers a read of a transaction in an old log. It fills the packed answer itself, with the Work that the
+// releases charged.
+func replayRead(ks *keyspace.State, q *proto.Query, now int64, out *proto.StreamAnswer) error {
+	s := cmp.Or(q.Stream, &proto.StreamQuery{})
 	switch q.Kind {
 	case proto.QueryKeys:
 		for _, name := range s.Keys {

@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/kv/keyread"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
@@ -33,53 +34,84 @@ func (k Access) describe(name string, s kv.Stat) proto.KeyInfo {
 	return info
 }
 
-// list adds a key of the selected database to out.
-func (k Access) list(key []byte, stat kv.Stat, out *proto.StreamAnswer) {
+// listed describes a key of the selected database.
+func (k Access) listed(key []byte, stat kv.Stat) proto.KeyInfo {
 	info := k.describe(kv.Qualify(k.DB, key), stat)
 	info.Name = string(key)
-	out.Keys = append(out.Keys, info)
+	return info
 }
 
 // Answer runs a read-only query on Valkey keys, one for which KeyQuery is true.
-func (k Access) Answer(q *proto.Query, out *proto.StreamAnswer) (err error) {
-	s := cmp.Or(q.Stream, &proto.StreamQuery{})
+func (k Access) Answer(q *proto.Query) (*proto.StreamAnswer, error) {
 	k.DB = int(q.DB)
-	var stat kv.Stat
 	switch q.Kind {
-	case proto.QueryCall:
-		return k.answerCall(s.Keys, out)
+	case proto.QueryCall: // nearly all are, so it avoids the copies that query.Serve makes
+		r, _ := query.Call{}.Unpack(*q)
+		reply, err := k.answerCall(r)
+		return r.PackAnswer(reply).Stream, err
 	case proto.QueryKeys:
-		for i := 0; i < len(s.Keys) && err == nil; i++ {
-			stat, err = k.Stat(store.KeyOf(s.Keys[i]))
-			out.Keys = append(out.Keys, k.describe(s.Keys[i], stat))
-		}
+		return serve(q, k.answerKeys)
 	case proto.QueryString:
-		out.Value, err = k.String(store.KeyOf(q.Topic))
-		if err == nil && k.Budget != nil && k.Budget.Memory != nil && len(out.Value) >= budget.Step {
-			if err := k.Budget.Memory.Fit(int(budget.Reply(len(out.Value)))); err != nil {
-				return err
-			}
-		}
-		out.Value = codec.Clone(out.Value)
+		return serve(q, k.answerString)
 	case proto.QueryDBSize:
-		out.Count, _, err = k.Count(k.DB)
+		return serve(q, k.answerDBSize)
 	case proto.QueryScan:
-		room := proto.ReplyBudget{Left: proto.AnswerBytes - 2*limits.KeyBytesMax}
-		step := kv.ScanStep{Cursor: s.Cursor, Count: cmp.Or(s.Count, math.MaxUint64), Match: s.Match, Kind: s.Type}
-		out.Next, out.Work, err = k.Scan(step, func(key []byte, stat kv.Stat) bool {
-			k.list(key, stat, out)
-			return room.Charge(uint64(len(key))+32, false)
-		})
+		return serve(q, k.answerScan)
 	default:
-		k.Seed = s.Cursor
-		var key []byte
-		key, err = k.RandomKey()
-		if key != nil {
-			stat, err = k.Stat(kv.Key{DB: k.DB, Name: key})
-			k.list(key, stat, out)
-		}
+		return serve(q, k.answerRandomKey)
 	}
-	return err
+}
+
+func serve[A any, R query.Served[R, A]](q *proto.Query, handle func(R) (A, error)) (*proto.StreamAnswer, error) {
+	a, err := query.Serve(q, handle)
+	return a.Stream, err
+}
+
+func (k Access) answerKeys(r query.Keys) (infos []proto.KeyInfo, _ error) {
+	for _, name := range r.Keys {
+		stat, err := k.Stat(store.KeyOf(name))
+		if err != nil {
+			return nil, err
+		}
+		infos = append(infos, k.describe(name, stat))
+	}
+	return infos, nil
+}
+
+func (k Access) answerString(r query.String) ([]byte, error) {
+	value, err := k.String(store.KeyOf(r.Key))
+	if err == nil && k.Budget != nil && k.Budget.Memory != nil && len(value) >= budget.Step {
+		err = k.Budget.Memory.Fit(int(budget.Reply(len(value))))
+	}
+	if err != nil {
+		return nil, err
+	}
+	return codec.Clone(value), nil
+}
+
+func (k Access) answerDBSize(r query.DBSize) (uint64, error) {
+	n, _, err := k.Count(int(r.DB))
+	return n, err
+}
+
+func (k Access) answerScan(r query.Scan) (p query.ScanPage, err error) {
+	room := proto.ReplyBudget{Left: proto.AnswerBytes - 2*limits.KeyBytesMax}
+	step := kv.ScanStep{Cursor: r.Cursor, Count: cmp.Or(r.Count, math.MaxUint64), Match: r.Match, Kind: r.Type}
+	p.Next, p.Work, err = k.Scan(step, func(key []byte, stat kv.Stat) bool {
+		p.Keys = append(p.Keys, k.listed(key, stat))
+		return room.Charge(uint64(len(key))+32, false)
+	})
+	return p, err
+}
+
+func (k Access) answerRandomKey(r query.RandomKey) (*proto.KeyInfo, error) {
+	k.Seed = r.Seed
+	key, err := k.RandomKey()
+	if key == nil {
+		return nil, err
+	}
+	stat, err := k.Stat(kv.Key{DB: k.DB, Name: key})
+	return new(k.listed(key, stat)), err
 }
 
 // lockedElementsMax sends the read of a large collection to a snapshot at once. Finding out by its work would
@@ -91,23 +123,23 @@ var ErrLargeRead = errs.New(errs.ReplyTooLarge, "the read is too large to be for
 
 // ReadSmall answers a key query under the engine's lock, or fails with ErrLargeRead if it needs too much work. lapsed is the latest expiry
 // time among the expired keys that the query saw.
-func ReadSmall(sh *shard.Shard, q *proto.Query, out *proto.StreamAnswer) (lapsed int64, err error) {
+func ReadSmall(sh *shard.Shard, q *proto.Query) (out *proto.StreamAnswer, lapsed int64, err error) {
 	if q.Stream != nil && len(q.Stream.Keys) > StepArgumentsMax {
-		return 0, ErrLargeRead
+		return nil, 0, ErrLargeRead
 	}
 	if err := sh.Store.Err(); err != nil {
-		return 0, err
+		return nil, 0, err
 	}
 	defer sh.Store.RecoverPageFault(&err)
 	v := views.Get().(*view)
 	defer views.Put(v)
 	k := sh.Keyspace.Fill(&v.keyspace, 0, max(q.Now, sh.Store.Stamp.Cluster))
 	k.Budget, v.budget, v.skips = &v.budget, kv.Budget{Command: limits.StepWorkMax, Elements: lockedElementsMax, Skips: &v.skips}, kv.StepSkips
-	err = (Access{k, sh}).Answer(q, out)
+	out, err = Access{k, sh}.Answer(q)
 	if k.Budget.Exceeded {
 		err = ErrLargeRead
 	}
-	return k.Lapsed, err
+	return out, k.Lapsed, err
 }
 
 // ReadRun answers the reads of a run under the engine's lock, for up to limits.StepWorkMax in all. It

@@ -4,26 +4,21 @@ import (
 	"tercet.dev/tercet/engine/internal/groups/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/shard"
+	"tercet.dev/tercet/engine/proto/query"
 )
 
-// allGroupsRequest lists the groups of all topics, from the one that follows a topic's group.
-type allGroupsRequest struct {
-	topic, after string
-	limit        int
-}
-
-func (r allGroupsRequest) run(sh *shard.Shard, now int64) (p groupPage, _ error) {
-	for name := range listedTopics(sh, order.From(sh.Topics.ByName, r.topic)) {
-		if len(group.Of(sh.Topics.ByName[name]).ByName) == 0 {
+func listAllGroups(sh *shard.Shard, r query.AllGroups, now int64) (p query.GroupPage, _ error) {
+	for name := range listedTopics(sh, order.From(sh.Topics.ByName, r.Topic)) {
+		groups, after := group.Of(sh.Topics.ByName[name]).ByName, ""
+		if len(groups) == 0 {
 			continue
 		}
-		one := groupsRequest{topic: name, limit: r.limit - len(p.groups)}
-		if name == r.topic {
-			one.after = r.after
+		if name == r.Topic {
+			after = r.After
 		}
-		part, err := one.run(sh, now)
-		p.groups, p.more = append(p.groups, part.groups...), part.more
-		if err != nil || p.more {
+		part, more, err := describeGroups(sh, groups, after, pageSize(r.Max)-len(p.Groups), now)
+		p.Groups, p.More = append(p.Groups, part...), more
+		if err != nil || more {
 			return p, err
 		}
 	}

@@ -10,25 +10,17 @@ import (
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/storage/block"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 )
 
-// browseRequest lists stored messages, and the dead letters that have outlived theirs, redriven or not. The group is optional. It selects the dead
-// letters, and the filter on states uses it.
-type browseRequest struct {
-	target
-	filter *proto.MessageFilter
-	from   uint64
-	limit  int
-}
-
-func (r browseRequest) run(sh *shard.Shard, now int64) (p messagePage, _ error) {
-	t, g, err := r.find(sh)
-	if t == nil || g == nil && r.group != "" {
+func browse(sh *shard.Shard, r query.Browse, now int64) (p messagePage, _ error) {
+	t, g, err := findGroup(sh, r.Topic, r.Group)
+	if t == nil || g == nil && r.Group != "" {
 		return p, err
 	}
-	keptUntil, end := r.retained(t, now)
+	keptUntil, end := retained(t, &r, now)
 	kept := slices.Sorted(maps.Keys(keptUntil))
-	live, at, err := sh.Topics.FirstLive(t, nil, r.from, now, false)
+	live, at, err := sh.Topics.FirstLive(t, nil, r.From, now, false)
 	for looks := proto.BrowseScanMax; err == nil; looks-- {
 		off := end
 		if live != nil {
@@ -40,8 +32,8 @@ func (r browseRequest) run(sh *shard.Shard, now int64) (p messagePage, _ error) 
 		if off == order.Endless {
 			break
 		}
-		if off == end || len(p.messages) == r.limit || looks == 0 {
-			p.next, p.more = off, true
+		if off == end || len(p.Messages) == pageSize(r.Max) || looks == 0 {
+			p.Next, p.More = off, true
 			break
 		}
 		var b *block.Block
@@ -53,12 +45,12 @@ func (r browseRequest) run(sh *shard.Shard, now int64) (p messagePage, _ error) 
 			b, i = live, at
 			live, at, err = sh.Topics.FirstLive(t, live, off+1, now, false)
 		}
-		if err == nil && matchesMetadata(r.filter, g, b, i, now) {
+		if err == nil && matchesMetadata(&r.Filter, g, b, i, now) {
 			d := sh.Groups.DeliveryAt(t, nil, b, i)
 			if expired {
 				d.ExpiresAt = sh.Store.WallAt(keptUntil[off])
 			}
-			p.messages, p.sizes = append(p.messages, d), append(p.sizes, b.SizeOf(i))
+			p.Messages, p.sizes = append(p.Messages, d), append(p.sizes, b.SizeOf(i))
 		}
 	}
 	return p, err
@@ -68,17 +60,17 @@ func (r browseRequest) run(sh *shard.Shard, now int64) (p messagePage, _ error) 
 const retainedScanMin = 256
 
 // retained returns the expiry times, by offset, of the dead letters that are kept beyond their retention. They are complete below end.
-func (r browseRequest) retained(t *topic.Topic, now int64) (until map[uint64]int64, end uint64) {
+func retained(t *topic.Topic, r *query.Browse, now int64) (until map[uint64]int64, end uint64) {
 	until, end = map[uint64]int64{}, order.Endless
 	wanted := func(kind group.EntryKind) bool {
-		return r.filter.State == proto.StateAny || (kind == group.KindDeadLetter) == (r.filter.State == proto.StateParked)
+		return r.Filter.State == proto.StateAny || (kind == group.KindDeadLetter) == (r.Filter.State == proto.StateParked)
 	}
 	for name, g := range group.Of(t).ByName {
-		if r.group != "" && name != r.group || len(g.Retained) == 0 && !g.MayKeep() {
+		if r.Group != "" && name != r.Group || len(g.Retained) == 0 && !g.MayKeep() {
 			continue
 		}
-		left := max(r.limit, retainedScanMin)
-		end = min(end, g.EachRetained(r.from, now, wanted, func(off uint64, l *group.Lease) bool {
+		left := max(pageSize(r.Max), retainedScanMin)
+		end = min(end, g.EachRetained(r.From, now, wanted, func(off uint64, l *group.Lease) bool {
 			until[off] = max(until[off], l.Expiry())
 			left--
 			return left >= 0

@@ -14,36 +14,21 @@ import (
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/storage/block"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/engine/settings"
 )
 
-type topicPage struct {
-	topics []proto.TopicInfo
-	more   bool
-}
-
-func (p topicPage) answer() (proto.Answer, []uint64) {
-	return proto.Answer{Topics: p.topics, More: p.more}, nil
-}
-
-type topicRequest struct{ name string }
-
-func (r topicRequest) run(sh *shard.Shard, now int64) (topicPage, error) {
-	t, err := findTopic(sh, r.name)
+func describeTopic(sh *shard.Shard, r query.Topic, now int64) (proto.TopicInfo, error) {
+	t, err := findTopic(sh, r.Name)
 	if err != nil {
-		return topicPage{}, err
+		return proto.TopicInfo{}, err
 	}
-	info, err := topicInfo(sh.Topics, t, now)
-	return topicPage{topics: []proto.TopicInfo{info}}, err
+	return topicInfo(sh.Topics, t, now)
 }
 
-type topicsRequest struct {
-	after string
-	limit int
-}
-
-func (r topicsRequest) run(sh *shard.Shard, now int64) (p topicPage, err error) {
-	p.topics, p.more, err = page(listedTopics(sh, order.After(sh.Topics.ByName, r.after)), r.limit, func(name string) (proto.TopicInfo, error) {
+func listTopics(sh *shard.Shard, r query.Topics, now int64) (p query.TopicPage, err error) {
+	names := listedTopics(sh, order.After(sh.Topics.ByName, r.After))
+	p.Topics, p.More, err = page(names, pageSize(r.Max), func(name string) (proto.TopicInfo, error) {
 		return topicInfo(sh.Topics, sh.Topics.ByName[name], now)
 	})
 	return p, err
@@ -71,118 +56,82 @@ func page[T any](names iter.Seq[string], limit int, describe func(name string) (
 	return items, false, nil
 }
 
-type groupPage struct {
-	groups     []proto.GroupInfo
-	more       bool
-	next       uint64 // the group number at which an overriddenRequest continues
-	restorable []bool
-}
-
-func (p groupPage) answer() (proto.Answer, []uint64) {
-	return proto.Answer{Groups: p.groups, More: p.more, Next: p.next, Restorable: p.restorable}, nil
-}
-
-type groupRequest struct {
-	target
-	drainRate uint64
-}
-
-func (r groupRequest) run(sh *shard.Shard, now int64) (groupPage, error) {
-	_, g, err := r.find(sh)
+func describeGroup(sh *shard.Shard, r query.Group, now int64) (proto.GroupInfo, error) {
+	_, g, err := findGroup(sh, r.Topic, r.Group)
 	if err != nil {
-		return groupPage{}, err
+		return proto.GroupInfo{}, err
 	}
-	info, err := groupInfo(sh.Groups, g, r.deployment, now)
-	if err == nil && r.drainRate > 0 {
-		info.Expiring, err = countExpiring(sh.Groups, g, r.deployment, r.drainRate, now)
+	info, err := groupInfo(sh.Groups, g, r.Deployment, now)
+	if err == nil && r.DrainRate > 0 {
+		info.Expiring, err = countExpiring(sh.Groups, g, r.Deployment, r.DrainRate, now)
 	}
-	return groupPage{groups: []proto.GroupInfo{info}}, err
+	return info, err
 }
 
-type groupsRequest struct {
-	topic, after string
-	limit        int
-	// everyDeployment counts past a group's default deployment.
-	everyDeployment bool
-}
-
-func (r groupsRequest) run(sh *shard.Shard, now int64) (p groupPage, err error) {
-	t, err := findTopic(sh, r.topic)
-	if err != nil {
-		return p, err
-	}
-	groups := group.Of(t).ByName
-	p.groups, p.more, err = page(order.After(groups, r.after), r.limit, func(name string) (proto.GroupInfo, error) {
-		g := groups[name]
-		info, err := groupInfo(sh.Groups, g, "", now)
-		if err == nil && r.everyDeployment && g.Settings.Deployment != "" {
-			info.Ready, _, err = backlog.ReadyOfAll(sh.Groups, g, now)
-		}
-		if r.everyDeployment {
-			p.restorable = append(p.restorable, group.Auditor{Gs: sh.Groups, G: g, Now: now}.HasAside())
-		}
-		return info, err
+// describeGroups describes up to limit of the groups whose names sort above after.
+func describeGroups(sh *shard.Shard, groups map[string]*group.Group, after string, limit int, now int64,
+) (_ []proto.GroupInfo, more bool, _ error) {
+	return page(order.After(groups, after), limit, func(name string) (proto.GroupInfo, error) {
+		return groupInfo(sh.Groups, groups[name], "", now)
 	})
+}
+
+func listGroups(sh *shard.Shard, r query.Groups, now int64) (p query.GroupPage, _ error) {
+	t, err := findTopic(sh, r.Topic)
+	if err == nil {
+		p.Groups, p.More, err = describeGroups(sh, group.Of(t).ByName, r.After, pageSize(r.Max), now)
+	}
 	return p, err
 }
 
-// overriddenRequest lists the names of the groups that have settings imposed by push subscriptions, in order of creation.
-// A group with a roster also has its Layers.
-type overriddenRequest struct {
-	from  uint64
-	limit int
-	// abandoned lists those that have lost their subscriptions instead.
-	abandoned bool
+func listBacklogs(sh *shard.Shard, r query.Backlogs, now int64) (p query.BacklogPage, err error) {
+	p.GroupPage, err = listGroups(sh, query.Groups{Topic: r.Topic, After: r.After, Max: r.Max}, now)
+	for i := 0; i < len(p.Groups) && err == nil; i++ {
+		info := &p.Groups[i]
+		g := group.Of(sh.Topics.ByName[r.Topic]).ByName[info.Name]
+		if g.Settings.Deployment != "" {
+			info.Ready, _, err = backlog.ReadyOfAll(sh.Groups, g, now)
+		}
+		p.Restorable = append(p.Restorable, group.Auditor{Gs: sh.Groups, G: g, Now: now}.HasAside())
+	}
+	return p, err
 }
 
-func (r overriddenRequest) run(sh *shard.Shard, _ int64) (p groupPage, _ error) {
+func listOverridden(sh *shard.Shard, r query.OverriddenGroups, _ int64) (query.GroupScan, error) {
+	return scanGroups(sh, r.From, pageSize(r.Max), func(g *group.Group) bool { return g.Override.Layers != nil }), nil
+}
+
+func listAbandoned(sh *shard.Shard, r query.AbandonedGroups, _ int64) (query.GroupScan, error) {
+	return scanGroups(sh, r.From, pageSize(r.Max), func(g *group.Group) bool { return g.Abandoned() }), nil
+}
+
+// scanGroups lists the names of the wanted groups in order of creation. A group with a roster also has its Layers.
+func scanGroups(sh *shard.Shard, from uint64, limit int, wanted func(*group.Group) bool) (p query.GroupScan) {
 	groups := slices.DeleteFunc(slices.Clone(sh.Groups.All), func(g *group.Group) bool {
-		return g == nil || g.Inc < r.from || r.abandoned && !g.Abandoned() || !r.abandoned && g.Override.Layers == nil
+		return g == nil || g.Inc < from || !wanted(g)
 	})
 	slices.SortFunc(groups, func(a, b *group.Group) int { return cmp.Compare(a.Inc, b.Inc) })
-	p.more = len(groups) > r.limit
-	if p.more {
-		groups, p.next = groups[:r.limit], groups[r.limit].Inc
+	if len(groups) > limit {
+		groups, p.Next = groups[:limit], groups[limit].Inc
 	}
 	for _, g := range groups {
 		info := proto.GroupInfo{Topic: g.Topic.Name, Name: g.Name}
 		if g.HasRoster() {
 			info.Layers = proto.CloneLayers(g.Override.Layers)
 		}
-		p.groups = append(p.groups, info)
+		p.Groups = append(p.Groups, info)
 	}
-	return p, nil
+	return p
 }
 
-// keysRequest asks for the keys of a group that does not deliver by key, and so has none. See queryKeyed for the others.
-type keysRequest struct {
-	target
-	limit int
+// noKeys answers for a group that does not deliver by key. See queryKeyed for the others.
+func noKeys(sh *shard.Shard, r query.GroupKeys, _ int64) (query.KeySummary, error) {
+	_, _, err := findGroup(sh, r.Topic, r.Group)
+	return query.KeySummary{}, err
 }
 
-func (r keysRequest) run(sh *shard.Shard, _ int64) (groupPage, error) {
-	_, _, err := r.find(sh)
-	return groupPage{}, err
-}
-
-// documentsRequest asks for the replicated configuration value with that key or, if key is empty, for those whose keys sort above after.
-type documentsRequest struct {
-	table, key, after string
-	since             uint64
-	limit             int
-}
-
-type documentPage struct {
-	documents []proto.StoredDocument
-	more      bool
-}
-
-func (p documentPage) answer() (proto.Answer, []uint64) {
-	return proto.Answer{Documents: p.documents, More: p.more}, nil
-}
-
-func (r documentsRequest) run(sh *shard.Shard, _ int64) (p documentPage, _ error) {
-	p.documents, p.more = sh.Documents.List(r.table, r.key, r.after, r.since, r.limit)
+func listDocuments(sh *shard.Shard, r query.Documents, _ int64) (p query.DocumentPage, _ error) {
+	p.Documents, p.More = sh.Documents.List(r.Table, r.Key, r.After, r.Since, pageSize(r.Max))
 	return p, nil
 }
 

@@ -10,50 +10,32 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 )
 
-// dueRecent is a period in milliseconds. QueryDue reports a consumer as busy only if its lease began at most this long before the first
+// dueRecent is a period in milliseconds. query.Due reports a consumer as busy only if its lease began at most this long before the first
 // query of a series.
 const dueRecent = 1000
 
-// dueRequest asks when a message next becomes deliverable to a long poll, so that the virtual clock can advance to that time. With a group,
-// it asks only whether a long poll waits, or has waited, on that group.
-type dueRequest struct {
-	target
-	since   string // the start time returned by the first of a series of QueryDue calls; empty in that first call
-	stepMin int64  // the milliseconds by which the clock moves even if a timer is closer
+func awaited(sh *shard.Shard, r query.Awaited, _ int64) (awaited bool, _ error) {
+	if _, g, _ := findGroup(sh, r.Topic, r.Group); g != nil {
+		_, awaited = g.Waits[g.DeploymentOrDefault(r.Deployment)]
+	}
+	return awaited, nil
 }
 
-type dueResult struct {
-	awaited bool
-	firm    bool // the clock must not move further than wait, whatever stepMin is
-	groups  []proto.GroupInfo
-	wait    uint64 // milliseconds until the next timer plus 1, or 0 if there is none
-	since   string
-}
-
-func (d dueResult) answer() (proto.Answer, []uint64) {
-	return proto.Answer{More: d.awaited || d.firm, Groups: d.groups, Next: d.wait, Last: d.since}, nil
-}
-
-// run returns the time until a message next becomes deliverable to a long poll, and the groups that have a
+// nextDue returns the time until a message next becomes deliverable to a long poll, and the groups that have a
 // deliverable message or an open lease granted since just before the first query. It ignores groups that never had a long poll on this
 // node, because nothing is delivered there without a request.
-func (r dueRequest) run(sh *shard.Shard, now int64) (a dueResult, err error) {
-	if r.group != "" {
-		if _, g, _ := r.find(sh); g != nil {
-			_, a.awaited = g.Waits[g.DeploymentOrDefault(r.deployment)]
-		}
-		return a, nil
-	}
+func nextDue(sh *shard.Shard, r query.Due, now int64) (a query.NextDue, err error) {
 	since := now - dueRecent
-	if r.since != "" {
-		if since, err = strconv.ParseInt(r.since, 10, 64); err != nil {
-			return a, errs.New(errs.BadRequest, "%q is not a valid cluster time", r.since)
+	if r.Since != "" {
+		if since, err = strconv.ParseInt(r.Since, 10, 64); err != nil {
+			return a, errs.New(errs.BadRequest, "%q is not a valid cluster time", r.Since)
 		}
 	}
-	a.since = strconv.FormatInt(since, 10)
+	a.Since = strconv.FormatInt(since, 10)
 	next := int64(order.Never)
 	for _, g := range sh.Groups.All {
 		if g == nil || !g.HasWaiters() || g.Paused() {
@@ -66,14 +48,14 @@ func (r dueRequest) run(sh *shard.Shard, now int64) (a dueResult, err error) {
 		}
 		next = min(next, at)
 		if info.Ready > 0 || info.Inflight > 0 {
-			a.groups = append(a.groups, info)
+			a.Groups = append(a.Groups, info)
 		}
 	}
-	if limit := sh.Groups.JumpLimit(); limit < max(next, now+r.stepMin) {
-		next, a.firm = limit, true
+	if limit := sh.Groups.JumpLimit(); limit < max(next, now+r.StepMin.Milliseconds()) {
+		next, a.Firm = limit, true
 	}
 	if next != order.Never {
-		a.wait = uint64(max(next-now, 0)) + 1
+		a.Timer, a.WaitMillis = true, uint64(max(next-now, 0))
 	}
 	return a, nil
 }

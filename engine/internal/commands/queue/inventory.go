@@ -11,21 +11,14 @@ import (
 	"tercet.dev/tercet/engine/internal/storage/block"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/inventory"
+	"tercet.dev/tercet/engine/proto/query"
 )
 
 // inventoryWork bounds a page of an inventory. A topic, a group and 16 delayed messages each cost 1 per deployment.
 const inventoryWork = 2000
 
-type inventoryRequest inventory.Request
-
-type inventoryPage inventory.Page
-
-func (p inventoryPage) answer() (proto.Answer, []uint64) {
-	return proto.Answer{Inventory: (*inventory.Page)(&p)}, nil
-}
-
-func (r inventoryRequest) run(sh *shard.Shard, now int64) (inventoryPage, error) {
-	p := inventoryPage{Now: now}
+func takeInventory(sh *shard.Shard, r query.Deployments, now int64) (inventory.Page, error) {
+	p := inventory.Page{Now: now}
 	for _, name := range r.Deployments {
 		p.Usages = append(p.Usages, inventory.Usage{Idle: now - sh.Topics.LastPublish(proto.Deployment(name))})
 	}

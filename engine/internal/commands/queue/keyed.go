@@ -7,39 +7,45 @@ import (
 	"tercet.dev/tercet/engine/internal/groups/keyed"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/limits"
 )
 
 // QueryInSteps is Query for the queries that keyed.UsesKeyIndex selects. The caller holds the write lock.
-func QueryInSteps(sh *shard.Shard, q *proto.Query, pause keyed.Pause) (proto.Answer, []uint64, error) {
+func QueryInSteps(sh *shard.Shard, q *proto.Query, pause keyed.Pause) (Reply, error) {
 	for {
-		_, g, _ := targetOf(q).find(sh)
+		_, g, _ := findGroup(sh, q.Topic, q.Group)
 		if g == nil || !g.Keyed() {
 			return Query(sh, q)
 		}
-		if a, sizes, err := queryKeyed(sh, g, q, pause); !errors.Is(err, keyed.ErrReplaced) {
-			return a, sizes, err
+		if reply, err := queryKeyed(sh, g, q, pause); !errors.Is(err, keyed.ErrReplaced) {
+			return reply, err
 		}
 	}
 }
 
-func queryKeyed(sh *shard.Shard, g *group.Group, q *proto.Query, pause keyed.Pause) (a proto.Answer, sizes []uint64, err error) {
-	dep, limit := proto.Deployment(g.DeploymentOrDefault(q.Deployment)), min(limitOf(q), limits.ReceiveBatchMax)
+func queryKeyed(sh *shard.Shard, g *group.Group, q *proto.Query, pause keyed.Pause) (Reply, error) {
+	dep := func(name string) uint64 { return proto.Deployment(g.DeploymentOrDefault(name)) }
+	batch := func(asked int) int { return min(pageSize(asked), limits.ReceiveBatchMax) }
 	switch q.Kind {
 	case proto.QueryGroupKeys:
-		s, err := keyed.Summarize(sh.Groups, g, limit, q.Now, pause)
-		return proto.Answer{Keys: s.Keys, Messages: s.Messages, Next: s.Total, More: s.Partial}, nil, err
+		return thenLoad(func(sh *shard.Shard, r query.GroupKeys, _ int64) (keyed.Summary, error) {
+			return keyed.Summarize(sh.Groups, g, batch(r.Max), q.Now, pause)
+		}, loadKeys)(sh, q)
 	case proto.QueryPeek:
-		a.Messages, sizes, err = keyed.Peek(sh.Groups, g, dep, limit, q.Now, pause)
+		return thenLoad(func(sh *shard.Shard, r query.Peek, _ int64) (p messagePage, err error) {
+			p.Messages, p.sizes, err = keyed.Peek(sh.Groups, g, dep(r.Deployment), batch(r.Max), q.Now, pause)
+			return p, err
+		}, loadPeek)(sh, q)
 	case proto.QueryNewestUndelivered:
-		a, _, err = queries[proto.QueryGroupLimit](sh, q)
-		if err == nil && a.Refusal == nil && !g.Paused() {
-			a.Timeline, err = keyed.Newest(sh.Groups, g, dep, q.Now, pause)
-		}
+		return handle(func(sh *shard.Shard, r query.NewestUndelivered, now int64) (query.Undelivered, error) {
+			return undelivered(sh, r, now, func(*group.Group) (*proto.Delivery, error) {
+				return keyed.Newest(sh.Groups, g, dep(r.Deployment), q.Now, pause)
+			})
+		})(sh, q)
 	default:
 		return Query(sh, q)
 	}
-	return a, sizes, err
 }
 
 // Prepare applies a Prepare command, which has no result.

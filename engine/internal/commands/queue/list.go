@@ -1,8 +1,6 @@
 package queue
 
 import (
-	"slices"
-
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/groups/backlog"
 	"tercet.dev/tercet/engine/internal/groups/group"
@@ -11,33 +9,17 @@ import (
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/storage/block"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/limits"
 )
 
-type messagePage struct {
-	messages []proto.Delivery
-	sizes    []uint64
-	next     uint64 // the offset at which the list continues, if more is set
-	more     bool
-}
-
-func (p messagePage) answer() (proto.Answer, []uint64) {
-	return proto.Answer{Messages: p.messages, Next: p.next, More: p.more}, p.sizes
-}
-
 // peekSkipsMax bounds the delivered messages that a peek passes one by one. A receive passes no more.
 const peekSkipsMax = 128 * group.SkipsMax
 
-// peekRequest asks what a receive would return. A group that does not exist counts as a new one.
-type peekRequest struct {
-	target
-	limit int
-}
-
-func (r peekRequest) run(sh *shard.Shard, now int64) (p messagePage, _ error) {
-	gs, deployed, limit := sh.Groups, r.deployment, min(r.limit, limits.ReceiveBatchMax)
-	t, g, _ := r.find(sh)
+func peek(sh *shard.Shard, r query.Peek, now int64) (p messagePage, _ error) {
+	gs, deployed, limit := sh.Groups, r.Deployment, min(pageSize(r.Max), limits.ReceiveBatchMax)
+	t, g, _ := findGroup(sh, r.Topic, r.Group)
 	if t == nil {
 		return p, nil
 	}
@@ -45,7 +27,7 @@ func (r peekRequest) run(sh *shard.Shard, now int64) (p messagePage, _ error) {
 		d := gs.DeliveryAt(t, g, b, i)
 		d.Count = count + 1
 		d.LeaseUntil = gs.Store.Stamp.Wall
-		p.messages = append(p.messages, d)
+		p.Messages = append(p.Messages, d)
 		p.sizes = append(p.sizes, b.SizeOf(i))
 	}
 	if g != nil {
@@ -53,7 +35,7 @@ func (r peekRequest) run(sh *shard.Shard, now int64) (p messagePage, _ error) {
 	}
 	dep := proto.Deployment(deployed)
 	open := g == nil || !g.Paused() && gs.HasRoomAt(g, now)
-	room := func() bool { return open && len(p.messages) < limit }
+	room := func() bool { return open && len(p.Messages) < limit }
 	search := backlog.NewSearch(gs, g, peekSkipsMax, now)
 	fresh := func(off uint64) (*block.Block, uint32, error) {
 		switch {
@@ -92,11 +74,11 @@ func (r peekRequest) run(sh *shard.Shard, now int64) (p messagePage, _ error) {
 		add(b, i, 0)
 		off = b.Base + uint64(i)
 	}
-	p.more = search.Exhausted()
-	if g == nil || g.Paused() || len(p.messages) == limit || !open && gs.Store.Level >= feature.Level3 {
+	p.More = search.Exhausted()
+	if g == nil || g.Paused() || len(p.Messages) == limit || !open && gs.Store.Level >= feature.Level3 {
 		return p, nil
 	}
-	for _, x := range g.DueRetries(dep, limit-len(p.messages), now) {
+	for _, x := range g.DueRetries(dep, limit-len(p.Messages), now) {
 		l := g.Find(x.Off)
 		b, i, err := gs.Topics.BlockAt(t, g.BlockHint(), x.Off)
 		if err != nil {
@@ -104,17 +86,10 @@ func (r peekRequest) run(sh *shard.Shard, now int64) (p messagePage, _ error) {
 		}
 		d := gs.RedeliveryIn(b, i, g, l)
 		d.Receipt.Epoch, d.Count, d.LeaseUntil = 0, l.Count()+1, gs.Store.Stamp.Wall
-		p.messages = append(p.messages, d)
+		p.Messages = append(p.Messages, d)
 		p.sizes = append(p.sizes, b.SizeOf(i))
 	}
 	return p, nil
-}
-
-// matchesContent applies the header condition, which needs the loaded message.
-func matchesContent(f *proto.MessageFilter, d *proto.Delivery) bool {
-	return f.Header == "" || slices.ContainsFunc(d.Headers, func(h proto.Header) bool {
-		return h.Name == f.Header && (f.Value == "" || h.Value == f.Value)
-	})
 }
 
 // matchesMetadata applies the conditions that need no payload: publish time and state.
@@ -132,40 +107,25 @@ func matchesMetadata(f *proto.MessageFilter, g *group.Group, b *block.Block, i u
 	return state == f.State
 }
 
-// deadLettersRequest lists dead letters. With settings.Unpinned, a page has only its first that no
-// subscription would take.
-type deadLettersRequest struct {
-	target
-	filter *proto.ParkedFilter
-	from   uint64
-	limit  int
-}
-
 // deadLetterPage is a page of dead letters. Their messages are kept in a separate list until the payloads are loaded.
 type deadLetterPage struct {
 	messagePage
 	parked []proto.ParkedMessage
 }
 
-func (p deadLetterPage) answer() (proto.Answer, []uint64) {
-	a, sizes := p.messagePage.answer()
-	a.Parked = p.parked
-	return a, sizes
-}
-
-func (r deadLettersRequest) run(sh *shard.Shard, now int64) (p deadLetterPage, _ error) {
-	_, g, err := r.find(sh)
+func listDeadLetters(sh *shard.Shard, r query.DeadLetters, now int64) (p deadLetterPage, _ error) {
+	_, g, err := findGroup(sh, r.Topic, r.Group)
 	if err != nil {
 		return p, err
 	}
 	gs := sh.Groups
-	offs, next, err := gs.SelectDeadLetters(g, r.filter, r.from, r.limit, now)
+	offs, next, err := gs.SelectDeadLetters(g, &r.Filter, r.From, pageSize(r.Max), now)
 	if err != nil {
 		return p, err
 	}
 	for _, off := range offs {
 		v, _ := g.View(off, g.Find(off), now)
-		if r.deployment == settings.Unpinned && (len(p.parked) > 0 || !g.Unpushed(v.Dep())) {
+		if r.Deployment == settings.Unpinned && (len(p.parked) > 0 || !g.Unpushed(v.Dep())) {
 			continue
 		}
 		d, size, err := unackedDelivery(gs, g, off, &v)
@@ -173,12 +133,12 @@ func (r deadLettersRequest) run(sh *shard.Shard, now int64) (p deadLetterPage, _
 			return p, err
 		}
 		d.Count = v.Count()
-		p.messages = append(p.messages, d)
+		p.Messages = append(p.Messages, d)
 		p.parked = append(p.parked, proto.ParkedMessage{ParkedAt: gs.Store.WallWhen(v.Deadline()), Reason: v.Reason(),
 			Error: g.LastError(off, &v), FirstError: g.FirstError(off, &v)})
 		p.sizes = append(p.sizes, size)
 	}
-	p.next, p.more = next, next != 0
+	p.Next = next
 	return p, nil
 }
 
@@ -196,55 +156,26 @@ func unackedDelivery(gs *group.Set, g *group.Group, off uint64, l *group.Lease) 
 	return d, b.SizeOf(i), nil
 }
 
-type delayedRequest struct {
-	topic, cursor string
-	filter        *proto.MessageFilter
-	limit         int
-}
-
-type delayedPage delay.Page
-
-func (p delayedPage) answer() (proto.Answer, []uint64) {
-	return proto.Answer{Messages: p.Messages, More: p.More, Last: p.Last}, nil
-}
-
-func (r delayedRequest) run(sh *shard.Shard, now int64) (delayedPage, error) {
-	t, err := findTopic(sh, r.topic)
+func listDelayed(sh *shard.Shard, r query.Delayed, now int64) (delay.Page, error) {
+	t, err := findTopic(sh, r.Topic)
 	if err != nil {
-		return delayedPage{}, err
+		return delay.Page{}, err
 	}
-	p, err := sh.Delays.List(t, r.cursor, r.filter, r.limit, now)
-	return delayedPage(p), err
+	return sh.Delays.List(t, r.After, &r.Filter, pageSize(r.Max), now)
 }
 
-// delayedCountRequest counts the delayed messages of a deployment that were published from Raft index from on.
-// With a group, it leaves out those that the group will set aside.
-type delayedCountRequest struct {
-	target
-	from uint64
-}
-
-type delayedCount struct {
-	topic string
-	count uint64
-	next  uint64 // the index at which counting continues, or 0 at the end
-}
-
-func (c delayedCount) answer() (proto.Answer, []uint64) {
-	return proto.Answer{Topics: []proto.TopicInfo{{Name: c.topic, Delayed: c.count}}, Next: c.next}, nil
-}
-
-func (r delayedCountRequest) run(sh *shard.Shard, now int64) (delayedCount, error) {
-	t, g, err := r.find(sh)
+// countDelayed counts those that were published from the Raft index r.From on.
+func countDelayed(sh *shard.Shard, r query.DelayedCount, now int64) (query.Count, error) {
+	t, g, err := findGroup(sh, r.Topic, r.Group)
 	if t == nil {
-		return delayedCount{}, err
+		return query.Count{}, err
 	}
-	dep := proto.Deployment(r.deployment)
+	dep := proto.Deployment(r.Deployment)
 	matches := func(run *block.RefRun) bool { return run.Dep == dep }
 	if g != nil {
-		selected := g.Selects(r.deployment)
+		selected := g.Selects(r.Deployment)
 		matches = func(run *block.RefRun) bool { return selected(run.Dep) && !g.SetsAsideDelayed(run) }
 	}
-	count, next, err := sh.Delays.CountDelayed(t, matches, r.from, now)
-	return delayedCount{t.Name, count, next}, err
+	count, next, err := sh.Delays.CountDelayed(t, matches, r.From, now)
+	return query.Count{Count: count, Next: next}, err
 }

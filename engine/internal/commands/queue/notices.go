@@ -5,6 +5,7 @@ import (
 	"tercet.dev/tercet/engine/internal/groups/group"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -29,22 +30,17 @@ func MarkAnnounced(sh *shard.Shard, c *proto.Announced, res *proto.Result) {
 	sh.Store.DirtyBytes.Add(int64(24 * len(c.Receipts)))
 }
 
-// announcingRequest lists the groups that may have unannounced dead letters.
-type announcingRequest struct {
-	from  uint64
-	limit int
-}
-
-func (r announcingRequest) run(sh *shard.Shard, now int64) (p groupPage, _ error) {
+// listAnnouncing lists the groups that may have unannounced dead letters.
+func listAnnouncing(sh *shard.Shard, r query.AnnouncingGroups, now int64) (p query.GroupScan, _ error) {
 	for _, g := range sh.Groups.Announcing() {
-		if g.Inc < r.from || g.Unannounced() == 0 && !g.NeedsFold(now) {
+		if g.Inc < r.From || g.Unannounced() == 0 && !g.NeedsFold(now) {
 			continue
 		}
-		if len(p.groups) == r.limit {
-			p.more, p.next = true, g.Inc
+		if len(p.Groups) == pageSize(r.Max) {
+			p.Next = g.Inc
 			break
 		}
-		p.groups = append(p.groups, announcingInfo(g))
+		p.Groups = append(p.Groups, announcingInfo(g))
 	}
 	return p, nil
 }
@@ -54,28 +50,18 @@ func announcingInfo(g *group.Group) proto.GroupInfo {
 		Settings: proto.GroupSettings{Extra: g.Settings.Extra}}
 }
 
-// unannouncedRequest lists a group's unannounced dead letters. It ignores the caller's time: a lease that seems to
+// listUnannounced lists a group's unannounced dead letters. It ignores the caller's time: a lease that seems to
 // have ended may yet be extended by an entry with an earlier timestamp.
-type unannouncedRequest struct {
-	target
-	from  uint64
-	limit int
-}
-
-type unannouncedPage proto.Answer
-
-func (p unannouncedPage) answer() (proto.Answer, []uint64) { return proto.Answer(p), nil }
-
-func (r unannouncedRequest) run(sh *shard.Shard, _ int64) (p unannouncedPage, _ error) {
-	t, g, err := r.find(sh)
+func listUnannounced(sh *shard.Shard, r query.Unannounced, _ int64) (p query.UnannouncedPage, _ error) {
+	t, g, err := findGroup(sh, r.Topic, r.Group)
 	if err != nil {
 		return p, err
 	}
-	p.Groups = []proto.GroupInfo{announcingInfo(g)}
+	p.Group = new(announcingInfo(g))
 	var total uint64
-	g.EachUnannounced(r.from, func(off uint64, l *group.Lease) bool {
-		if len(p.Parked) == r.limit || total >= proto.AnswerBytes {
-			p.More, p.Next = true, off
+	g.EachUnannounced(r.From, func(off uint64, l *group.Lease) bool {
+		if len(p.Parked) == pageSize(r.Max) || total >= proto.AnswerBytes {
+			p.Next = off
 			return false
 		}
 		d, size := proto.Delivery{Gone: true}, uint64(0)

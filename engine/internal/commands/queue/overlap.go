@@ -8,49 +8,37 @@ import (
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/storage/block"
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/inventory"
+	"tercet.dev/tercet/engine/proto/query"
 )
 
-// overlapRequest counts an inventory.Overlap among proto.BrowseScanMax messages from an offset on.
-type overlapRequest struct {
-	target
-	inventory.Overlap
-	from uint64
-}
-
-type overlapPage struct{ count, next uint64 }
-
-func (p overlapPage) answer() (proto.Answer, []uint64) {
-	return proto.Answer{Inventory: &inventory.Page{Overlap: p.count}, Next: p.next}, nil
-}
-
-func (r overlapRequest) run(sh *shard.Shard, now int64) (p overlapPage, err error) {
-	t, err := findTopic(sh, r.topic)
+// countOverlap examines proto.BrowseScanMax messages from an offset on.
+func countOverlap(sh *shard.Shard, r query.Overlap, now int64) (p query.Count, err error) {
+	t, err := findTopic(sh, r.Topic)
 	if err != nil {
 		return p, err
 	}
 	groups := group.Of(t).ByName
-	c := comparison{sh: sh, now: now, topic: t, group: groups[r.group], other: groups[r.Other],
-		only: proto.Deployment(r.deployment), except: deploymentSet(r.Except), continuing: deploymentSet(r.Continuing)}
+	c := comparison{sh: sh, now: now, topic: t, group: groups[r.Group], other: groups[r.Other],
+		only: proto.Deployment(r.Deployment), except: deploymentSet(r.Except), continuing: deploymentSet(r.Continuing)}
 	switch {
 	case c.other == nil && len(c.continuing) == 0, c.group == nil && r.Parked:
 		return p, nil
 	case r.Parked:
-		return c.deadLetters(r.from)
-	case r.from > 0:
-		return c.stored(r.from)
+		return c.deadLetters(r.From)
+	case r.From > 0:
+		return c.stored(r.From)
 	case c.group != nil && !c.group.SetsAside(c.only):
-		p, err = c.stored(min(c.group.NearestCursor(), c.group.Tally(new(proto.GroupInfo), r.deployment, now)))
+		p, err = c.stored(min(c.group.NearestCursor(), c.group.Tally(new(proto.GroupInfo), r.Deployment, now)))
 	case c.group != nil || !r.FromEnd:
 		p, err = c.stored(0)
 	}
 	delayed, errDelayed := c.delayed()
 	redriven, errRedriven := c.redriven()
-	p.count += delayed + redriven
+	p.Count += delayed + redriven
 	return p, cmp.Or(err, errDelayed, errRedriven)
 }
 
-// A comparison is an overlapRequest with its names resolved. Either group may be nil.
+// A comparison is a query.Overlap with its names resolved. Either group may be nil.
 type comparison struct {
 	sh                 *shard.Shard
 	now                int64
@@ -88,7 +76,7 @@ func (c *comparison) handled(off, dep uint64) bool {
 		s == proto.StateLeased || awaitsDelivery(s) && c.continues(dep)
 }
 
-func (c *comparison) stored(off uint64) (p overlapPage, err error) {
+func (c *comparison) stored(off uint64) (p query.Count, err error) {
 	var b *block.Block
 	for range proto.BrowseScanMax {
 		var i uint32
@@ -102,20 +90,20 @@ func (c *comparison) stored(off uint64) (p overlapPage, err error) {
 		}
 		at, dep := b.Base+uint64(i), b.Dep(i)
 		if awaitsDelivery(c.state(c.group, at, dep)) && c.handled(at, dep) {
-			p.count++
+			p.Count++
 		}
 		off = at + 1
 	}
-	p.next = off
+	p.Next = off
 	return p, nil
 }
 
-func (c *comparison) deadLetters(from uint64) (overlapPage, error) {
-	offs, next, err := c.sh.Groups.SelectDeadLetters(c.group, &proto.ParkedFilter{}, from, browseMax, c.now)
-	p := overlapPage{next: next}
+func (c *comparison) deadLetters(from uint64) (query.Count, error) {
+	offs, next, err := c.sh.Groups.SelectDeadLetters(c.group, &proto.ParkedFilter{}, from, query.PageMax, c.now)
+	p := query.Count{Next: next}
 	for _, off := range offs {
 		if c.handled(off, c.group.Find(off).Dep()) {
-			p.count++
+			p.Count++
 		}
 	}
 	return p, err
@@ -135,7 +123,7 @@ func (c *comparison) redriven() (n uint64, _ error) {
 	if c.group == nil || len(c.group.Retained) == 0 {
 		return 0, nil
 	}
-	for _, retry := range c.group.DueRetries(c.only, browseMax, c.now) {
+	for _, retry := range c.group.DueRetries(c.only, query.PageMax, c.now) {
 		b, i, err := c.sh.Topics.FirstLive(c.topic, nil, retry.Off, c.now, false)
 		if err != nil {
 			return n, err

@@ -3,7 +3,7 @@ package queue
 import (
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/shard"
-	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/errs"
 )
@@ -28,53 +28,42 @@ func admit(sh *shard.Shard, name []byte) (errs.Code, error) {
 	return code, err
 }
 
-// sealRequest asks for a topic's seal and usage, and which of some idempotency keys it holds.
-// With a group, it asks for that group's token buckets.
-type sealRequest struct {
-	topic, group string
-	seal.Request
-}
-
-type sealResult struct{ seal.State }
-
-func (q sealRequest) run(sh *shard.Shard, now int64) (_ *sealResult, err error) {
+func describeSeal(sh *shard.Shard, r query.Seal, now int64) (s seal.State, err error) {
 	if sh.Store.Level < feature.Level4 {
-		return nil, errs.New(errs.Unsupported, "seals need feature level %d", feature.Level4)
+		return s, errs.New(errs.Unsupported, "seals need feature level %d", feature.Level4)
 	}
-	if q.ForOrigins {
-		return q.origins(sh, now)
+	if r.ForOrigins {
+		return heldOrigins(sh, r, now)
 	}
-	if q.group != "" {
-		g, code := sh.Groups.Find(q.topic, q.group)
+	if r.Group != "" {
+		g, code := sh.Groups.Find(r.Topic, r.Group)
 		if code != errs.OK {
-			return nil, errs.Of(code)
+			return s, errs.Of(code)
 		}
-		return &sealResult{seal.State{Rates: new(g.Rates(now))}}, nil
+		return seal.State{Rates: new(g.Rates(now))}, nil
 	}
-	s, _ := sh.Documents.Seal([]byte(q.topic))
-	r := &sealResult{Epoch: s.Epoch, Now: now, Held: make([]bool, len(q.Keys))}
-	t := sh.Topics.ByName[q.topic]
+	stored, _ := sh.Documents.Seal([]byte(r.Topic))
+	s = seal.State{Epoch: stored.Epoch, Now: now, Held: make([]bool, len(r.Keys))}
+	t := sh.Topics.ByName[r.Topic]
 	if t == nil {
-		return r, nil
+		return s, nil
 	}
-	r.Streamed, r.Coalesces, r.IdempotentUntil, r.KeyedUntil = t.Usage().Streamed, t.Usage().Coalesces, t.Usage().IdempotentUntil, t.Usage().KeyedUntil
-	for i, k := range q.Keys {
-		if r.Held[i], err = sh.Dedup.Holds(t, []byte(k.Deployment), []byte(k.Key), now); err != nil {
-			return nil, err
+	s.Streamed, s.Coalesces, s.IdempotentUntil, s.KeyedUntil = t.Usage().Streamed, t.Usage().Coalesces, t.Usage().IdempotentUntil, t.Usage().KeyedUntil
+	for i, k := range r.Keys {
+		if s.Held[i], err = sh.Dedup.Holds(t, []byte(k.Deployment), []byte(k.Key), now); err != nil {
+			return s, err
 		}
 	}
-	return r, nil
+	return s, nil
 }
 
-func (q sealRequest) origins(sh *shard.Shard, now int64) (_ *sealResult, err error) {
-	s := seal.State{Now: now, IdempotentUntil: sh.Documents.OriginsUntil(), Held: make([]bool, len(q.Origins)),
+func heldOrigins(sh *shard.Shard, r query.Seal, now int64) (_ seal.State, err error) {
+	s := seal.State{Now: now, IdempotentUntil: sh.Documents.OriginsUntil(), Held: make([]bool, len(r.Origins)),
 		Evicts: sh.Documents.SealsFull()}
-	for i, o := range q.Origins {
-		if s.Held[i], err = sh.Dedup.HoldsOrigin(q.topic, []byte(o.Deployment), []byte(o.Key), []byte(o.ID), now); err != nil {
-			return nil, err
+	for i, o := range r.Origins {
+		if s.Held[i], err = sh.Dedup.HoldsOrigin(r.Topic, []byte(o.Deployment), []byte(o.Key), []byte(o.ID), now); err != nil {
+			return s, err
 		}
 	}
-	return &sealResult{State: s}, nil
+	return s, nil
 }
-
-func (r *sealResult) answer() (proto.Answer, []uint64) { return proto.Answer{Seal: &r.State}, nil }

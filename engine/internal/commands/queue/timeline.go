@@ -11,81 +11,55 @@ import (
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 )
 
-// leaseRequest asks for a group's lease on the message at an offset.
-type leaseRequest struct {
-	target
-	offset        uint64
-	maxDeliveries int
-}
-
-type leaseResult struct {
-	epoch     uint64 // 0 unless the delivery can be settled
-	exhausted bool   // the lease is live, and the message was delivered more than maxDeliveries times since its last redrive
-	times     *proto.Timeline
-}
-
-func (l leaseResult) answer() (proto.Answer, []uint64) {
-	return proto.Answer{Next: l.epoch, More: l.exhausted, Timeline: l.times}, nil
-}
-
-func (r leaseRequest) run(sh *shard.Shard, now int64) (res leaseResult, _ error) {
-	t, g, err := r.find(sh)
+func findLease(sh *shard.Shard, r query.Lease, now int64) (res query.LeaseState, _ error) {
+	t, g, err := findGroup(sh, r.Topic, r.Group)
 	if t == nil {
 		return res, err
 	} else if g == nil {
 		return res, nil
 	}
-	l := g.Find(r.offset)
+	l := g.Find(r.Offset)
 	if l == nil {
 		return res, nil
 	}
-	if v, there := g.View(r.offset, l, now); there && v.AwaitsResult() {
+	if v, there := g.View(r.Offset, l, now); there && v.AwaitsResult() {
 		parked := proto.GroupTimeline{Group: g.Name, State: proto.StateParked, Count: v.Count(),
 			LeasedAt: sh.Store.WallAt(v.DeliveredAt()), LeasedUntil: sh.Store.WallAt(now)}
-		return leaseResult{epoch: v.Epoch(), times: &proto.Timeline{VisibleAt: parked.LeasedUntil, Groups: []proto.GroupTimeline{parked}}}, nil
+		return query.LeaseState{Found: true, GroupTimeline: parked, Now: parked.LeasedUntil, Epoch: v.Epoch()}, nil
 	}
 	if l.State() == group.Leased {
 		if l.Deadline() > now {
-			res.epoch, res.exhausted = l.Epoch(), int64(l.Count()-l.Exempt()) > int64(r.maxDeliveries)
+			res.Epoch, res.Exhausted = l.Epoch(), int64(l.Count()-l.Exempt()) > int64(r.MaxDeliveries)
 		}
 		state := proto.StateLeased
 		if l.Cancelled() {
 			state = proto.StateCancelled
 		}
-		res.times = &proto.Timeline{VisibleAt: sh.Store.WallAt(now), Groups: []proto.GroupTimeline{{Group: g.Name, State: state, Count: l.Count(),
-			LeasedAt: sh.Store.WallAt(l.DeliveredAt()), LeasedUntil: sh.Store.WallAt(l.Deadline())}}}
+		res.Found, res.Now = true, sh.Store.WallAt(now)
+		res.GroupTimeline = proto.GroupTimeline{Group: g.Name, State: state, Count: l.Count(),
+			LeasedAt: sh.Store.WallAt(l.DeliveredAt()), LeasedUntil: sh.Store.WallAt(l.Deadline())}
 	}
 	return res, nil
 }
 
-type timelineRequest struct {
-	topic string
-	id    proto.MessageID
-}
-
+// timelineResult is a timeline, and its message without the payload.
 type timelineResult struct {
 	message  proto.Delivery
 	timeline *proto.Timeline
 }
 
-func (t timelineResult) answer() (proto.Answer, []uint64) {
-	if t.timeline != nil && t.timeline.State == proto.StateReplaced {
-		return proto.Answer{Timeline: t.timeline}, nil // it has no payload to load
-	}
-	return proto.Answer{Messages: []proto.Delivery{t.message}, Timeline: t.timeline}, nil
-}
-
-// run returns a message's timeline. The caller loads the payload. An expired message is still found if a group has dead-lettered it with a
+// findTimeline returns a message's timeline. An expired message is still found if a group has dead-lettered it with a
 // longer retention.
-func (r timelineRequest) run(sh *shard.Shard, now int64) (a timelineResult, _ error) {
-	t, err := findTopic(sh, r.topic)
+func findTimeline(sh *shard.Shard, r query.Timeline, now int64) (a timelineResult, _ error) {
+	t, err := findTopic(sh, r.Topic)
 	if err != nil {
 		return a, err
 	}
-	id := r.id.Original()
+	id := r.ID.Original()
 	b, i, err := sh.Topics.ByID(t, id)
 	var off uint64
 	var copied bool
@@ -176,27 +150,15 @@ func (r timelineRequest) run(sh *shard.Shard, now int64) (a timelineResult, _ er
 	return a, nil
 }
 
-type messageRequest struct {
-	target
-	id proto.MessageID
-}
-
 // messageResult has the message, or the error result of a receive by ID.
 type messageResult struct {
 	message proto.Delivery
 	refusal *proto.Result
 }
 
-func (m messageResult) answer() (proto.Answer, []uint64) {
-	if m.refusal != nil {
-		return proto.Answer{Refusal: m.refusal}, nil
-	}
-	return proto.Answer{Messages: []proto.Delivery{m.message}}, nil
-}
-
-// run returns what a receive by ID (ReceiveID) would, without leasing the message.
-func (r messageRequest) run(sh *shard.Shard, now int64) (a messageResult, err error) {
-	t := sh.Topics.ByName[r.topic]
+// findMessage returns what a receive by ID (ReceiveID) would, without leasing the message.
+func findMessage(sh *shard.Shard, r query.Message, now int64) (a messageResult, err error) {
+	t := sh.Topics.ByName[r.Topic]
 	if t == nil {
 		return a, errs.Of(errs.MessageNotFound)
 	}
@@ -207,30 +169,30 @@ func (r messageRequest) run(sh *shard.Shard, now int64) (a messageResult, err er
 		}
 		return a, nil
 	}
-	if r.id.Kind == proto.KindDuplicate {
-		live, err := sh.Delays.MessageExists(t, r.id.Original(), now)
+	if r.ID.Kind == proto.KindDuplicate {
+		live, err := sh.Delays.MessageExists(t, r.ID.Original(), now)
 		if err != nil || !live {
 			return a, cmp.Or[error](err, errs.Of(errs.MessageNotFound))
 		}
-		a.refusal = &proto.Result{Code: errs.Duplicate, Original: r.id.Original()}
+		a.refusal = &proto.Result{Code: errs.Duplicate, Original: r.ID.Original()}
 		return a, nil
 	}
-	other := func(dep uint64) bool { return r.deployment != "" && dep != proto.Deployment(r.deployment) }
-	b, i, err := sh.Topics.ByID(t, r.id)
+	other := func(dep uint64) bool { return r.Deployment != "" && dep != proto.Deployment(r.Deployment) }
+	b, i, err := sh.Topics.ByID(t, r.ID)
 	if err == nil && (b == nil || b.Expiry(i) <= now) {
-		b, i, err = sh.Groups.ExpiredRouted(group.Of(t).ByName[r.group], r.id, now)
+		b, i, err = sh.Groups.ExpiredRouted(group.Of(t).ByName[r.Group], r.ID, now)
 	}
 	if err != nil {
 		return a, err
 	}
 	if b == nil {
-		run, due, ok, err := sh.Delays.FindDelayed(t, r.id)
+		run, due, ok, err := sh.Delays.FindDelayed(t, r.ID)
 		if err != nil || !ok || run.Expiry() <= now || other(run.Dep) {
 			return a, cmp.Or[error](err, errs.Of(errs.MessageNotFound))
 		}
 		return refuse(errs.NotYetVisible, due)
 	}
-	off, g := b.Base+uint64(i), group.Of(t).ByName[r.group]
+	off, g := b.Base+uint64(i), group.Of(t).ByName[r.Group]
 	state, l := proto.StateReady, group.Lease{}
 	if g != nil {
 		state, l = g.StateOf(off, b.Dep(i), now)
@@ -263,16 +225,20 @@ func (r messageRequest) run(sh *shard.Shard, now int64) (a messageResult, err er
 	return a, nil
 }
 
-// Verify reads the message that Query found from this node's disk, and returns its size and checksum. A large message is read one part at a
-// time. The caller holds DBMu, but not the shard's lock.
-func Verify(sh *shard.Shard, q *proto.Query, a *proto.Answer) (proto.Answer, error) {
-	if a.Timeline.State == proto.StateReplaced {
-		return proto.Answer{}, errs.Of(errs.MessageNotFound)
+func findToVerify(sh *shard.Shard, r query.Verify, now int64) (timelineResult, error) {
+	return findTimeline(sh, query.Timeline(r), now)
+}
+
+// verify reads a message from this node's disk, and returns its size and checksum. A large message is read one part at
+// a time.
+func verify(sh *shard.Shard, r query.Verify, found timelineResult) (query.Checksum, error) {
+	s, one := query.Checksum{State: found.timeline.State}, []proto.Delivery{found.message}
+	if s.State == proto.StateReplaced {
+		return s, errs.Of(errs.MessageNotFound)
 	}
-	d := &a.Messages[0]
+	d := &one[0]
 	proto.SourceOf(d).Disk = true
-	s := &proto.Timeline{State: a.Timeline.State}
-	err := sh.Topics.LoadStored(a.Messages)
+	err := sh.Topics.LoadStored(one)
 	if err == nil {
 		s.Bytes, s.CRC = int64(len(d.Body)), crc32.Checksum(d.Body, proto.Castagnoli)
 		if d.Large != nil {
@@ -280,11 +246,8 @@ func Verify(sh *shard.Shard, q *proto.Query, a *proto.Answer) (proto.Answer, err
 		}
 	}
 	if c, damaged := errors.AsType[*store.CorruptError](err); damaged {
-		sh.Store.Config.Logger.Error("a message is damaged", "topic", q.Topic, "error", err)
+		sh.Store.Config.Logger.Error("a message is damaged", "topic", r.Topic, "error", err)
 		err = errs.New(errs.Internal, "damaged on this node's disk: %s; %s", c.Detail, c.Remedy)
 	}
-	if err != nil {
-		return proto.Answer{}, err
-	}
-	return proto.Answer{Timeline: s}, nil
+	return s, err
 }

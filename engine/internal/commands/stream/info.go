@@ -8,30 +8,20 @@ import (
 	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 )
 
-// infoRequest is XINFO STREAM. With full, count limits each list of entries; 0 is no limit.
-type infoRequest struct {
-	key   string
-	full  bool
-	count uint64
-}
-
-type infoResult proto.StreamInfo
-
-func (i *infoResult) put(out *proto.StreamAnswer) { out.Info = (*proto.StreamInfo)(i) }
-
-func (q infoRequest) run(r reader) (*infoResult, error) {
-	t, shape, err := r.shape(q.key)
+func xinfoStream(r reader, q query.StreamInfo) (*proto.StreamInfo, error) {
+	t, shape, err := r.shape(q.Key)
 	if err != nil {
 		return nil, err
 	}
 	groups := group.Of(t).ByName
-	info := &infoResult{Length: shape.Length, Last: t.LastID(), MaxDeleted: t.MaxDeleted(), EntriesAdded: t.Added(), FirstID: shape.First, GroupCount: len(groups),
+	info := &proto.StreamInfo{Length: shape.Length, Last: t.LastID(), MaxDeleted: t.MaxDeleted(), EntriesAdded: t.Added(), FirstID: shape.First, GroupCount: len(groups),
 		RadixKeys: (shape.Length + proto.ApproxRun - 1) / proto.ApproxRun}
 	info.RadixNodes = info.RadixKeys + 1
-	if !q.full {
+	if !q.Full {
 		if shape.Length == 0 {
 			return info, nil
 		}
@@ -47,21 +37,21 @@ func (q infoRequest) run(r reader) (*infoResult, error) {
 		return info, err
 	}
 	var read proto.StreamRead
-	if err := r.forward(t, proto.StreamIDMin, proto.StreamIDMax, q.count, &read); err != nil {
+	if err := r.forward(t, proto.StreamIDMin, proto.StreamIDMax, q.Count, &read); err != nil {
 		return nil, err
 	}
 	info.Entries = read.Entries
 	cut := read.Cut
-	all := pendingRangeRequest{end: proto.StreamIDMax, count: cmp.Or(q.count, math.MaxUint64)}
+	all := pendingRange{End: proto.StreamIDMax, Count: cmp.Or(q.Count, math.MaxUint64)}
 	for _, name := range order.SortedKeys(groups) {
 		g := groups[name]
 		f := r.groupInfo(g, shape)
 		f.Entries, f.Consumers = all.list(r, g, nil), r.Groups.ConsumerInfos(g, r.now)
-		cut = cut || uint64(len(f.Entries)) < min(all.count, f.Pending)
+		cut = cut || uint64(len(f.Entries)) < min(all.Count, f.Pending)
 		for i := range f.Consumers {
 			if c := g.Consumers[f.Consumers[i].Name]; c != nil {
 				f.Consumers[i].Entries = all.list(r, g, c)
-				cut = cut || uint64(len(f.Consumers[i].Entries)) < min(all.count, f.Consumers[i].Pending)
+				cut = cut || uint64(len(f.Consumers[i].Entries)) < min(all.Count, f.Consumers[i].Pending)
 			}
 		}
 		info.Groups = append(info.Groups, f)
@@ -80,43 +70,26 @@ func (r reader) shape(key string) (t *topic.Topic, s topic.StreamShape, err erro
 	return t, s, err
 }
 
-// groupList is the result of groupsRequest and consumersRequest. total is the stream's number of groups.
-type groupList struct {
-	total  int
-	groups []proto.StreamGroupInfo
-}
-
-func (l groupList) put(out *proto.StreamAnswer) {
-	out.Info = &proto.StreamInfo{GroupCount: l.total, Groups: l.groups}
-}
-
-// groupsRequest is XINFO GROUPS.
-type groupsRequest struct{ key string }
-
-func (q groupsRequest) run(r reader) (l groupList, err error) {
-	t, shape, err := r.shape(q.key)
+func xinfoGroups(r reader, q query.StreamGroups) (l []proto.StreamGroupInfo, err error) {
+	t, shape, err := r.shape(q.Key)
 	if err != nil {
 		return l, err
 	}
 	for _, name := range order.SortedKeys(group.Of(t).ByName) {
-		l.groups = append(l.groups, r.groupInfo(group.Of(t).ByName[name], shape))
+		l = append(l, r.groupInfo(group.Of(t).ByName[name], shape))
 	}
-	l.total = len(l.groups)
 	return l, nil
 }
 
-// consumersRequest is XINFO CONSUMERS.
-type consumersRequest struct{ key, group string }
-
-func (q consumersRequest) run(r reader) (groupList, error) {
-	g, err := r.group(q.key, q.group)
+func xinfoConsumers(r reader, q query.StreamConsumers) (query.GroupConsumers, error) {
+	g, err := r.group(q.Key, q.Group)
 	if err != nil {
-		return groupList{}, err
+		return query.GroupConsumers{}, err
 	}
 	shape, err := r.Topics.Shape(g.Topic, r.now)
 	info := r.groupInfo(g, shape)
 	info.Consumers = r.Groups.ConsumerInfos(g, r.now)
-	return groupList{len(group.Of(g.Topic).ByName), []proto.StreamGroupInfo{info}}, err
+	return query.GroupConsumers{StreamGroupInfo: info, GroupCount: len(group.Of(g.Topic).ByName)}, err
 }
 
 func (r reader) groupInfo(g *group.Group, s topic.StreamShape) proto.StreamGroupInfo {

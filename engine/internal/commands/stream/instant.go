@@ -7,6 +7,7 @@ import (
 	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/budget"
 )
 
@@ -35,8 +36,8 @@ var errRemoved = errors.New("entries were removed during the read")
 // Query answers a query outside a transaction, and loads the entries' fields. DBMu must be held.
 func Query(sh *shard.Shard, q *proto.Query) (proto.Answer, error) {
 	if q.Kind == proto.QueryStreamRest && q.Stream != nil {
-		page := &proto.StreamAnswer{Reads: []proto.StreamRead{{Entries: slices.Clone(q.Stream.Entries)}}}
-		return proto.Answer{Stream: page}, sh.Topics.LoadEntries(proto.AnswerEntries(page))
+		a, _ := query.Serve(q, func(r query.StreamRest) ([]proto.StreamEntry, error) { return slices.Clone(r.Entries), nil })
+		return a, sh.Topics.LoadEntries(proto.AnswerEntries(a.Stream))
 	}
 	for hold := perPage; ; hold++ {
 		try := attempt{sh: sh, q: q, hold: hold}
@@ -177,7 +178,7 @@ func (try *attempt) yield() func(func()) {
 
 // cursor continues a read within the entries that its stream had at the start.
 type cursor struct {
-	rangeRequest
+	query.StreamRange
 	read *proto.StreamRead
 	// The other fields describe the stream at the start.
 	t                            *topic.Topic
@@ -185,39 +186,39 @@ type cursor struct {
 }
 
 func newCursor(t *topic.Topic, q *proto.Query, read *proto.StreamRead) cursor {
-	s := q.Stream
-	c := cursor{rangeRequest{read.Key, s.Start, s.End, s.Count, s.Reverse}, read, t, t.Version(), t.First(), t.Gone(), t.Marked()}
+	asked, _ := query.StreamRange{}.Unpack(*q) // it cannot fail, and an XREAD has the same Count
+	c := cursor{asked, read, t, t.Version(), t.First(), t.Gone(), t.Marked()}
 	if q.Kind == proto.QueryStreamRead {
-		c.start, c.end, c.reverse = proto.NextID(read.From), proto.StreamIDMax, false
+		c.Start, c.End, c.Reverse = proto.NextID(read.From), proto.StreamIDMax, false
 	}
-	if proto.Less(t.LastID(), c.end) {
-		c.end = t.LastID()
+	if proto.Less(t.LastID(), c.End) {
+		c.End = t.LastID()
 	}
 	return c
 }
 
 // next returns the next page, or errRemoved if it may lack an entry.
 func (c *cursor) next(r reader) (page proto.StreamRead, err error) {
-	t, rest, unread := c.t, c.rangeRequest, max(c.first, c.gone)
+	t, rest, unread := c.t, c.StreamRange, max(c.first, c.gone)
 	if r.Topics.ByInc[t.Inc] != t || t.Rewound() && t.Version() != c.version {
 		return page, errRemoved
 	}
 	if n := len(c.read.Entries); n > 0 {
-		if last := &c.read.Entries[n-1]; c.reverse {
-			rest.end = proto.PrevID(last.ID)
+		if last := &c.read.Entries[n-1]; c.Reverse {
+			rest.End = proto.PrevID(last.ID)
 		} else {
-			rest.start, unread = proto.NextID(last.ID), proto.LocationOf(last).Offset+1
+			rest.Start, unread = proto.NextID(last.ID), proto.LocationOf(last).Offset+1
 		}
-		rest.count -= min(rest.count, uint64(n))
+		rest.Count -= min(rest.Count, uint64(n))
 	}
-	if c.reverse {
-		err = r.backward(t, rest.start, rest.end, rest.count, &page)
+	if c.Reverse {
+		err = r.backward(t, rest.Start, rest.End, rest.Count, &page)
 	} else {
-		err = r.forward(t, rest.start, rest.end, rest.count, &page)
+		err = r.forward(t, rest.Start, rest.End, rest.Count, &page)
 	}
 	// A trim lowers Marked, and so can hide a deletion.
 	deleted := t.Marked() != 0 && (t.Marked() != c.marked || t.First() != c.first)
-	endsEarlier := c.reverse && (page.Cut || rest.count > 0 && uint64(len(page.Entries)) == rest.count)
+	endsEarlier := c.Reverse && (page.Cut || rest.Count > 0 && uint64(len(page.Entries)) == rest.Count)
 	if err == nil && (deleted || max(t.First(), t.Gone()) > unread && !endsEarlier) {
 		err = errRemoved
 	}

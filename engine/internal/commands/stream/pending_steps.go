@@ -18,10 +18,10 @@ type pendingPage struct {
 
 // listInSteps is list for a large group. Each step begins again, and reuses the pages of the chunks that have stayed evicted, and
 // therefore unchanged. The last step thus has the entries as of one log index. Idle times and expiries are judged at the first.
-func (q pendingRangeRequest) listInSteps(r reader, g *group.Group, c *group.Consumer) (out []proto.PendingEntry, err error) {
-	q.count = min(q.count, uint64(r.room.Left/pendingEntryBytes))
-	if q.minIdle <= 0 {
-		q.minIdle = math.MinInt64 // a delivery after the first step has a negative idle time
+func (q pendingRange) listInSteps(r reader, g *group.Group, c *group.Consumer) (out []proto.PendingEntry, err error) {
+	q.Count = min(q.Count, uint64(r.room.Left/pendingEntryBytes))
+	if q.MinIdle <= 0 {
+		q.MinIdle = math.MinInt64 // a delivery after the first step has a negative idle time
 	}
 	read := map[uint64]pendingPage{}
 	// The steps grow, so that they end even while many chunks change.
@@ -32,16 +32,16 @@ func (q pendingRangeRequest) listInSteps(r reader, g *group.Group, c *group.Cons
 			return out, nil
 		}
 		r.pause(runtime.Gosched)
-		if current, _ := r.group(q.key, q.group); current != g {
+		if current, _ := r.group(q.Key, q.Group); current != g {
 			return nil, errRemoved
 		}
 	}
 }
 
 // pages does one step, which may read that many evicted chunks. read has their pages by Chunk.Base.
-func (q pendingRangeRequest) pages(r reader, g *group.Group, c *group.Consumer, read map[uint64]pendingPage,
+func (q pendingRange) pages(r reader, g *group.Group, c *group.Consumer, read map[uint64]pendingPage,
 	reads int) (pages [][]proto.PendingEntry, complete bool) {
-	scan, left := g.ScanPending(q.start, c, q.minIdle, r.now), int(q.count)
+	scan, left := g.ScanPending(q.Start, c, q.MinIdle, r.now), int(q.Count)
 	for chunk := range scan.Chunks() {
 		page := read[chunk.Base]
 		if !chunk.Evicted() || page.summary != chunk.Summary {

@@ -7,50 +7,32 @@ import (
 	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/storage/block"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 )
 
-// entryLists is the result of rangeRequest and readRequest: the entries found in each stream.
-type entryLists []proto.StreamRead
-
-func (l entryLists) put(out *proto.StreamAnswer) { out.Reads = l }
-
-// rangeRequest is XRANGE or XREVRANGE. start and end are inclusive, and a count of 0 is no limit.
-type rangeRequest struct {
-	key        string
-	start, end proto.StreamID
-	count      uint64
-	reverse    bool
-}
-
-func (q rangeRequest) run(r reader) (entryLists, error) {
-	read := proto.StreamRead{Key: q.key}
-	t, err := r.stream(q.key)
+func xrange(r reader, q query.StreamRange) (proto.StreamRead, error) {
+	read := proto.StreamRead{Key: q.Key}
+	t, err := r.stream(q.Key)
 	switch {
-	case t == nil || proto.Less(q.end, q.start):
-	case q.reverse:
-		err = r.backward(t, q.start, q.end, q.count, &read)
+	case t == nil || proto.Less(q.End, q.Start):
+	case q.Reverse:
+		err = r.backward(t, q.Start, q.End, q.Count, &read)
 	default:
-		err = r.forward(t, q.start, q.end, q.count, &read)
+		err = r.forward(t, q.Start, q.End, q.Count, &read)
 	}
-	return entryLists{read}, err
+	return read, err
 }
 
-// readRequest is XREAD. count limits the entries per stream, total those of all streams, and size the reply's bytes. 0 is no limit.
-type readRequest struct {
-	streams            []proto.StreamPosition
-	count, total, size uint64
-}
-
-func (q readRequest) run(r reader) (reads entryLists, err error) {
-	if q.size > 0 {
-		r.room.Left = min(r.room.Left, int64(min(q.size, proto.AnswerBytes)))
+func xread(r reader, q query.StreamRead) (reads []proto.StreamRead, err error) {
+	if q.Size > 0 {
+		r.room.Left = min(r.room.Left, int64(min(q.Size, proto.AnswerBytes)))
 	}
-	left := cmp.Or(q.total, math.MaxUint64)
-	for _, p := range q.streams {
+	left := cmp.Or(q.Total, math.MaxUint64)
+	for _, p := range q.Streams {
 		read := proto.StreamRead{Key: p.Key, From: p.ID}
 		t, err := r.stream(p.Key) // check the key's type even if the limit on all entries is reached
 		if err == nil && left > 0 {
-			err = r.readAfter(t, p, min(left, cmp.Or(q.count, left)), &read)
+			err = r.readAfter(t, p, min(left, cmp.Or(q.Count, left)), &read)
 		}
 		if err != nil {
 			return nil, err
@@ -123,18 +105,10 @@ func (r reader) add(read *proto.StreamRead, b *block.Block, i uint32, count uint
 	return !read.Cut
 }
 
-// lengthRequest is XLEN.
-type lengthRequest struct{ key string }
-
-type lengthResult uint64
-
-func (n lengthResult) put(out *proto.StreamAnswer) { out.Count = uint64(n) }
-
-func (q lengthRequest) run(r reader) (lengthResult, error) {
-	t, err := r.stream(q.key)
+func xlen(r reader, q query.StreamLen) (uint64, error) {
+	t, err := r.stream(q.Key)
 	if t == nil {
 		return 0, err
 	}
-	n, err := r.Topics.Length(t, r.now)
-	return lengthResult(n), err
+	return r.Topics.Length(t, r.now)
 }

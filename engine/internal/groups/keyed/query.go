@@ -118,7 +118,7 @@ func (x *Index) peek(dep uint64, limit int, now int64) (messages []proto.Deliver
 
 // Newest returns the last undelivered message that a keyed group could receive now. It looks only at the keys that come last in
 // delivery order.
-func Newest(gs *group.Set, g *group.Group, dep uint64, now int64, pause Pause) (newest *proto.Timeline, _ error) {
+func Newest(gs *group.Set, g *group.Group, dep uint64, now int64, pause Pause) (newest *proto.Delivery, _ error) {
 	x := newReader(gs, g, now, pause)
 	x.rankAfter(rankID{scope: dep})
 	for n, end := max(group.SkipsMax-x.ranks.Len(), 1), x.steps+newestSteps; n > 0 && x.steps < end && x.proceed(); n-- {
@@ -134,7 +134,7 @@ func Newest(gs *group.Set, g *group.Group, dep uint64, now int64, pause Pause) (
 			break
 		}
 		if b, i := x.newestOf(x.copyOf(r.queueID), newest, x.now); b != nil {
-			newest = &proto.Timeline{Message: gs.DeliveryAt(g.Topic, g, b, i), State: proto.StateReady}
+			newest = new(gs.DeliveryAt(g.Topic, g, b, i))
 		}
 	}
 	return newest, x.err
@@ -165,7 +165,7 @@ func (x *Index) rankLastCandidates(scope uint64) bool {
 }
 
 // newestOf returns a queue's last undelivered message that could be received now, unless it precedes that of other.
-func (x *Index) newestOf(q *keyQueue, other *proto.Timeline, now int64) (*block.Block, uint32) {
+func (x *Index) newestOf(q *keyQueue, other *proto.Delivery, now int64) (*block.Block, uint32) {
 	if q.retry && x.g.Orders(q.key) || x.g.NextKeyToken(q.key) > now {
 		return nil, 0
 	}
@@ -174,7 +174,7 @@ func (x *Index) newestOf(q *keyQueue, other *proto.Timeline, now int64) (*block.
 		m = x.backlog.before(q.queueID, none)
 	}
 	// Search backwards, because the newest messages may already have been received by ID.
-	for n := 0; n <= group.SkipsMax && m != none && (other == nil || m.offset() > other.Message.Receipt.Offset); n++ {
+	for n := 0; n <= group.SkipsMax && m != none && (other == nil || m.offset() > other.Receipt.Offset); n++ {
 		if b, i := x.queuedBlock(m); b != nil && x.g.DeliverableFrom(b.Cluster) <= now {
 			return b, i
 		}

@@ -10,7 +10,7 @@ import (
 	"context"
 	"time"
 
-	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
@@ -55,9 +55,9 @@ func Read(ctx context.Context, n *network.Network, cell route.Cell, topic, group
 	if !n.Up(cell) {
 		return seal.Rates{}, network.Unavailable(cell)
 	}
-	a, err := n.Query(ctx, cell, proto.Query{Kind: proto.QuerySeal, Topic: topic, Group: group})
-	if err == nil && a.Seal.Rates != nil {
-		return *a.Seal.Rates, nil
+	s, err := n.Query(ctx, cell, query.Seal{Topic: topic, Group: group})
+	if s.Rates != nil {
+		return *s.Rates, nil
 	}
 	if code := errs.CodeOf(err); code == errs.TopicNotFound || code == errs.GroupNotFound {
 		err = nil

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/server/internal/cell/memo"
 	"tercet.dev/tercet/server/internal/cell/network"
 	"tercet.dev/tercet/server/internal/cell/route"
@@ -56,11 +57,11 @@ func (s *server) serve(_ context.Context, q request) (Tokens, error) {
 	if rebuild {
 		used = s.usage(r, g)
 	}
-	a, err := s.net.Node().StaleQuery(proto.Query{Kind: proto.QuerySeal, Topic: g.Topic})
+	state, err := query.With(s.net.Node().StaleQuery, query.Seal{Topic: g.Topic})
 	if err != nil {
 		return Tokens{}, err
 	}
-	now := time.UnixMilli(a.Seal.Now)
+	now := time.UnixMilli(state.Now)
 	if rebuild {
 		limiter := rate.NewLimiter(rate.Limit(g.perSecond()), int(g.burst()))
 		// The holders have counted the leases for which the caller asks.
@@ -91,11 +92,11 @@ func (s *server) usage(r *route.Route, g Group) (sum usage) {
 		if err != nil || rates.Idle < 0 {
 			return usage{}, err
 		}
-		a, err := s.net.Query(ctx, cell, proto.Query{Kind: proto.QueryGroup, Topic: g.Topic, Group: g.Group})
+		info, err := s.net.Query(ctx, cell, query.Group{Topic: g.Topic, Group: g.Group})
 		if err != nil {
 			return usage{}, err
 		}
-		return usage{a.Groups[0].Delivered, time.Duration(rates.Idle) * time.Millisecond}, nil
+		return usage{info.Delivered, time.Duration(rates.Idle) * time.Millisecond}, nil
 	})
 	if cmp.Or(failures...) != nil {
 		return usage{deliveries: 1 << 62}

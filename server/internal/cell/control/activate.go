@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
@@ -100,7 +100,7 @@ func (c *Control) serveConverge(ctx context.Context, _ bool) (strays []string, e
 	v := c.net.View()
 	err = c.converge(ctx, v)
 	for _, r := range routesWhere(v, func(r *route.Route) bool { return r.Desired.Active() && !r.Holds(v.Self) }) {
-		if _, err := c.node.StaleQuery(proto.Query{Kind: proto.QueryTopic, Topic: r.Topic}); err == nil {
+		if _, err := query.With(c.node.StaleQuery, query.Topic{Name: r.Topic}); err == nil {
 			strays = append(strays, r.Topic)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/internal/cell/network"
@@ -260,8 +261,8 @@ func (c *Control) serveActivity(ctx context.Context, byBytes bool) ([]activity, 
 		t := &stats[i]
 		n := float64(count(t) - min(before[t.Name], count(t)))
 		if n > 0 && byBytes {
-			if a, err := c.node.StaleQuery(proto.Query{Kind: proto.QueryTopic, Topic: t.Name}); err == nil {
-				n *= float64(a.Topics[0].Bytes) / float64(max(a.Topics[0].Published, 1))
+			if info, err := query.With(c.node.StaleQuery, query.Topic{Name: t.Name}); err == nil {
+				n *= float64(info.Bytes) / float64(max(info.Published, 1))
 			}
 		}
 		total += n

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -80,7 +81,7 @@ func (c *Control) Pin(ctx context.Context, topic string, pinned bool) (*route.Ro
 			return nil
 		}
 		if e.Unused() {
-			if _, err := c.net.Query(ctx, route.Root, proto.Query{Kind: proto.QueryTopic, Topic: topic}); err != nil {
+			if _, err := c.net.Query(ctx, route.Root, query.Topic{Name: topic}); err != nil {
 				return err
 			}
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
@@ -215,7 +216,7 @@ func (e *edit) waitingGroups(first *proto.GroupSet) (sets []*proto.GroupSet) {
 	}
 	// One that a subscription has created in some holder must be imported instead.
 	missing, _ := network.Each(sets, func(set *proto.GroupSet) (*proto.GroupSet, error) {
-		_, failures := e.ask(e.c.up(e.Holders()), proto.Query{Kind: proto.QueryGroup, Topic: e.Topic, Group: set.Group})
+		_, failures := e.ask(e.c.up(e.Holders()), query.Group{Topic: e.Topic, Group: set.Group})
 		if slices.ContainsFunc(failures, func(err error) bool { return !Missing(err) }) {
 			return nil, nil
 		}
@@ -240,37 +241,45 @@ func (e *edit) addGroups(sets []*proto.GroupSet, ends desired.Positions) (added 
 }
 
 // ask runs a query in some cells.
-func (e *edit) ask(cells []route.Cell, q proto.Query) ([]proto.Answer, []error) {
+func (e *edit) ask[A any, R query.Request[A]](cells []route.Cell, r R) ([]A, []error) {
 	ctx, cancel := context.WithTimeout(e.ctx, copyTimeout)
 	defer cancel()
-	return network.Each(cells, func(cell route.Cell) (proto.Answer, error) { return e.c.net.Query(ctx, cell, q) })
+	return network.Each(cells, func(cell route.Cell) (A, error) { return e.c.net.Query(ctx, cell, r) })
 }
 
 // discover imports the topic or group of a command from the holders that are up, since a publish or a
 // subscription may have created it. It reports whether the desired state and all of them have the group,
 // and which holders have not answered.
 func (e *edit) discover(command proto.Command) (exists bool, silent []route.Cell) {
-	q := proto.Query{Kind: proto.QueryGroup, Topic: e.Topic}
+	q, ofGroup := query.Group{Topic: e.Topic}, true
 	switch c := command.(type) {
 	case *proto.GroupSet:
 		q.Group = c.Group
 	case *proto.GroupDelete:
 		q.Group = c.Group
 	default:
-		q.Kind = proto.QueryTopic
+		ofGroup = false
 		if e.Desired.Exists() {
 			return false, nil
 		}
 	}
 	exists = e.Desired.Group(q.Group) != nil
 	up, silent := e.c.up(e.Holders()), e.Holders()
-	answers, failures := e.ask(up, q)
+	var groups []proto.GroupInfo
+	var failures []error
+	if ofGroup {
+		groups, failures = e.ask(up, q)
+	} else {
+		_, failures = e.ask(up, query.Topic{Name: e.Topic})
+	}
 	for i, err := range failures {
 		if err == nil || Missing(err) {
 			silent = route.Without(silent, up[i])
 		}
-		if err == nil || errs.CodeOf(err) == errs.GroupNotFound {
-			e.Desired.Import(e.Version+1, proto.TopicSettings{}, answers[i].Groups)
+		if err == nil && ofGroup {
+			e.Desired.Import(e.Version+1, proto.TopicSettings{}, groups[i:i+1])
+		} else if err == nil || errs.CodeOf(err) == errs.GroupNotFound {
+			e.Desired.Import(e.Version+1, proto.TopicSettings{}, nil)
 		}
 	}
 	return exists && !slices.ContainsFunc(failures, Missing), silent

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft/documents"
 	"tercet.dev/tercet/server/internal/cell/desired"
@@ -39,19 +40,19 @@ type position struct {
 func (c *Control) updateEnds(ctx context.Context, topic string, cells []route.Cell) (desired.Positions, error) {
 	v, stored, now, out := c.net.View(), ends{}, ends{}, desired.Positions{}
 	revision, err := c.net.Get(ctx, route.Root, endsTable, topic, &stored)
-	answers, failures := network.EachUp(c.net, cells, func(cell route.Cell) (proto.Answer, error) {
+	topics, failures := network.EachUp(c.net, cells, func(cell route.Cell) (*proto.TopicInfo, error) {
 		ctx, cancel := context.WithTimeout(ctx, holderTimeout)
 		defer cancel()
-		a, err := c.net.Query(ctx, cell, proto.Query{Kind: proto.QueryTopic, Topic: topic})
-		if Missing(err) {
-			return proto.Answer{Topics: make([]proto.TopicInfo, 1)}, nil
+		t, err := c.net.Query(ctx, cell, query.Topic{Name: topic})
+		if err != nil && !Missing(err) {
+			return nil, err
 		}
-		return a, err
+		return &t, nil
 	})
 	for i, cell := range cells {
 		m := cmp.Or(v.Member(cell), new(network.Member))
 		at := stored[m.ClusterID]
-		for _, t := range answers[i].Topics {
+		if t := topics[i]; t != nil {
 			at = position{t.Last, t.Next, t.First + t.Dead}
 		}
 		out[cell] = at.Last

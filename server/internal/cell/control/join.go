@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/syncutil"
@@ -291,7 +292,7 @@ func (c *Control) repeatStep(ctx context.Context, step func(context.Context) err
 
 // checkEmpty refuses a cluster whose data would become unreachable in a cell.
 func (c *Control) checkEmpty(ctx context.Context) error {
-	a, err := c.node.Query(ctx, proto.Query{Kind: proto.QueryTopics, Max: 1000})
+	a, err := query.Read(ctx, c.node, query.Topics{Max: query.PageMax})
 	if err != nil {
 		return err
 	}

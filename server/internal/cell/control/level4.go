@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
@@ -85,22 +86,22 @@ func (e *edit) record(command proto.Command, implicit bool) (errs.Code, error) {
 			return 0, network.Unavailable(down[0])
 		}
 		// The cell might drop the new group's messages before it has the group.
-		a, err := e.c.net.Query(e.ctx, up[0], proto.Query{Kind: proto.QueryTopic, Topic: e.Topic})
-		if err != nil && !Missing(err) || err == nil && a.Topics[0].Settings.DropAcknowledged {
+		t, err := e.c.net.Query(e.ctx, up[0], query.Topic{Name: e.Topic})
+		if err != nil && !Missing(err) || t.Settings.DropAcknowledged {
 			return 0, network.Unavailable(down[0])
 		}
 	}
 	var last desired.Positions
 	if set, ok := command.(*proto.GroupSet); ok {
-		found, failures := network.Each(up, func(cell route.Cell) (proto.Answer, error) {
-			return e.c.net.Query(e.ctx, cell, proto.Query{Kind: proto.QueryGroup, Topic: e.Topic, Group: set.Group})
+		found, failures := network.Each(up, func(cell route.Cell) (proto.GroupInfo, error) {
+			return e.c.net.Query(e.ctx, cell, query.Group{Topic: e.Topic, Group: set.Group})
 		})
 		if implicit && cmp.Or(failures...) == nil {
 			return errs.OK, nil
 		}
 		var after proto.GroupSettings
 		if i := slices.Index(failures, nil); i >= 0 {
-			after = found[i].Groups[0].OwnSettings()
+			after = found[i].OwnSettings()
 			if implicit { // a restored cell lacks the group, and must not get it with other settings
 				after.NotBefore, set.Settings, set.Start = 0, &after, proto.Start{}
 			}

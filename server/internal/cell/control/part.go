@@ -6,6 +6,7 @@ import (
 
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/inventory"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/internal/cell/network"
 	"tercet.dev/tercet/server/internal/cell/route"
@@ -27,15 +28,15 @@ type part struct {
 }
 
 func (c *Control) readPart(ctx context.Context, cell route.Cell, topic string) (*part, error) {
-	a, err := c.net.Query(ctx, cell, proto.Query{Kind: proto.QueryTopic, Topic: topic})
+	t, err := c.net.Query(ctx, cell, query.Topic{Name: topic})
 	var p *part
 	if err == nil {
-		p = &part{TopicInfo: a.Topics[0], cell: cell, restorable: map[string]bool{}}
+		p = &part{TopicInfo: t, cell: cell, restorable: map[string]bool{}}
 	}
-	for after, more := "", err == nil; more; more = err == nil && a.More {
+	var a query.BacklogPage
+	for after, more := "", err == nil; more; more = a.More {
 		// A receive can name any deployment, so the backlog must include all of them.
-		q := proto.Query{Kind: proto.QueryBacklogs, Topic: topic, After: after, Max: 1000}
-		a, err = c.net.Query(ctx, cell, q)
+		a, err = c.net.Query(ctx, cell, query.Backlogs{Topic: topic, After: after, Max: query.PageMax})
 		for i, restorable := range a.Restorable {
 			p.restorable[a.Groups[i].Name] = restorable
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/server/internal/cell/network"
 	"tercet.dev/tercet/server/internal/cell/route"
 )
@@ -30,11 +31,11 @@ func (c *Control) NoteReader(ctx context.Context, topic string) {
 	if now.Sub(time.UnixMilli(noted.Load())) < readerRefresh {
 		return
 	}
-	a, _ := c.node.StaleQuery(proto.Query{Kind: proto.QuerySeal, Topic: topic}) // without an answer, the read is recorded
-	if a.Seal != nil && (a.Seal.Streamed || a.Seal.Epoch != 0) {
+	s, _ := query.With(c.node.StaleQuery, query.Seal{Topic: topic}) // without an answer, the read is recorded
+	if s.Streamed || s.Epoch != 0 {
 		return // it needs no record, until it is deleted and created again
 	}
-	if _, err := c.node.StaleQuery(proto.Query{Kind: proto.QueryTopic, Topic: topic}); err != nil {
+	if _, err := query.With(c.node.StaleQuery, query.Topic{Name: topic}); err != nil {
 		return // the read of its first message records it
 	}
 	value, _ := json.Marshal(now) // plain data

@@ -16,6 +16,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/raft/documents"
@@ -94,8 +95,8 @@ func (g Group) finished(ctx context.Context, cell route.Cell) bool {
 	if !g.Net.Up(cell) {
 		return false
 	}
-	a, err := g.Net.Query(ctx, cell, proto.Query{Kind: proto.QueryGroup, Topic: g.Route.Topic, Group: g.Name})
-	return err == nil && a.Groups[0].Inflight == 0 && a.Groups[0].Ready == 0
+	info, err := g.Net.Query(ctx, cell, query.Group{Topic: g.Route.Topic, Group: g.Name})
+	return err == nil && info.Inflight == 0 && info.Ready == 0
 }
 
 // Mark marks a cell at all witnesses, if the group has finished its messages there. Sweep makes up for a

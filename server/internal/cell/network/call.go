@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
@@ -132,11 +133,11 @@ func (n *Network) forward(ctx context.Context, cell route.Cell, p raft.Proposal,
 }
 
 // Query reads a cell's state linearizably. IDs and offsets are treated as in Propose.
-func (n *Network) Query(ctx context.Context, cell route.Cell, q proto.Query) (proto.Answer, error) {
-	return n.QueryAs(ctx, cell, q, false)
+func (n *Network) Query[A any, R query.Request[A]](ctx context.Context, cell route.Cell, r R) (A, error) {
+	return query.With(n.Reader(ctx, cell), r)
 }
 
-// QueryAs is Query. With stale it reads one node's applied state, which needs no quorum.
+// QueryAs is Query for the packed form. With stale it reads one node's applied state, which needs no quorum.
 func (n *Network) QueryAs(ctx context.Context, cell route.Cell, q proto.Query, stale bool) (a proto.Answer, err error) {
 	if cell == n.View().Self {
 		a, err = n.queryHere(ctx, q, stale)
@@ -144,7 +145,7 @@ func (n *Network) QueryAs(ctx context.Context, cell route.Cell, q proto.Query, s
 		var raw []byte
 		raw, err = n.call(ctx, cell, nil, false, methodQuery, proto.AppendQuery(codec.AppendBool(nil, stale), &q))
 		if err == nil {
-			a, err = proto.DecodeAnswerTo(&q, raw)
+			a, err = proto.DecodeAnswer(raw)
 		}
 	}
 	QualifyAnswer(cell, q.Kind, &a)
@@ -172,14 +173,11 @@ func (n *Network) Origins(ctx context.Context, cell route.Cell, topic string, or
 }
 
 func (n *Network) sealState(ctx context.Context, cell route.Cell, topic string, r seal.Request) (seal.State, error) {
-	a, err := n.Query(ctx, cell, proto.Query{Kind: proto.QuerySeal, Topic: topic, Seal: &r})
-	if err != nil {
-		return seal.State{}, err
-	}
-	if len(a.Seal.Held) != len(r.Keys)+len(r.Origins) {
+	s, err := n.Query(ctx, cell, query.Seal{Topic: topic, Request: r})
+	if err == nil && len(s.Held) != len(r.Keys)+len(r.Origins) {
 		err = codec.ErrMalformed
 	}
-	return *a.Seal, err
+	return s, err
 }
 
 type handler func(ctx context.Context, caller link.Key, request []byte) ([]byte, error)

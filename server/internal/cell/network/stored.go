@@ -11,6 +11,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/documents"
@@ -33,7 +34,7 @@ type reader = documents.Query
 
 // Reader returns Query for one cell.
 func (n *Network) Reader(ctx context.Context, cell route.Cell) func(proto.Query) (proto.Answer, error) {
-	return func(q proto.Query) (proto.Answer, error) { return n.Query(ctx, cell, q) }
+	return func(q proto.Query) (proto.Answer, error) { return n.QueryAs(ctx, cell, q, false) }
 }
 
 // ReadRoutes reads a cell's route of a topic, or with "" all its routes, linearizably.
@@ -86,9 +87,9 @@ func (r *Stored) decode(d proto.StoredDocument, groups ...proto.StoredDocument) 
 
 // readGroups reads the route again, in one snapshot with the groups that have changed since base. The
 // revision becomes 0 if the route has been deleted.
-func (r *Stored) readGroups(query reader, base *route.Route) error {
+func (r *Stored) readGroups(read reader, base *route.Route) error {
 	for _, base := range []*route.Route{base, route.Default} {
-		a, err := query(proto.Query{Kind: proto.QueryDocuments, Table: seal.GroupsTable, Key: r.Topic, From: base.Version})
+		a, err := query.With(read, query.Documents{Table: seal.GroupsTable, Key: r.Topic, Since: base.Version})
 		r.Revision = 0
 		if len(a.Documents) == 0 {
 			return err
