@@ -36,7 +36,7 @@ func (k kvrocks) start(ctx context.Context, h *host, dir string) (_ cluster, err
 	}
 	// The output looks like "kvrocks version 2.14.0 (commit …)".
 	version, _, _ := strings.Cut(commandVersion(ctx, binary, "--version"), " (")
-	c := &redisCluster{servers: servers{product: strings.Replace(version, "kvrocks version", "Kvrocks", 1)}}
+	c := &redisCluster{product: strings.Replace(version, "kvrocks version", "Kvrocks", 1)}
 	defer c.stopOnError(&err)
 	for i, port := range ports {
 		args := []string{

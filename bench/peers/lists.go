@@ -28,9 +28,8 @@ func runList(ctx context.Context, c cluster, l line, w bench.Workload, way strin
 	if l.NoWait {
 		replicas = 0
 	}
-	d := &bench.ListDriver{Mode: bench.ListMode(l.List), RESPDriver: bench.RESPDriver{
-		Addrs: []string{addr}, Workload: w, WaitReplicas: replicas, Login: bench.Login{TLS: c.credentials().tls},
-	}}
+	d := &bench.ListDriver{Mode: bench.ListMode(l.List),
+		Addrs: []string{addr}, Workload: w, WaitReplicas: replicas, Login: bench.Login{TLS: c.credentials().tls}}
 	if err := d.Prepare(); err != nil {
 		return nil, err
 	}

@@ -64,7 +64,7 @@ func (r redis) start(ctx context.Context, h *host, dir string) (_ cluster, err e
 		return nil, err
 	}
 	version, _, _ := strings.Cut(commandVersion(ctx, binary, "--version"), " sha=") // the output looks like "Valkey server v=9.1.0 sha=…"
-	c := &redisCluster{servers: servers{product: strings.Replace(version, "server v=", "", 1)}, waitFor: redisReplicas}
+	c := &redisCluster{product: strings.Replace(version, "server v=", "", 1), waitFor: redisReplicas}
 	defer c.stopOnError(&err)
 	if r.secure {
 		if c.access, err = newCredentials(dir); err != nil {
@@ -132,11 +132,12 @@ func redisCommand(ctx context.Context, addr string, args ...string) (string, err
 }
 
 func respCommand(args ...string) string {
-	command := fmt.Sprintf("*%d\r\n", len(args))
+	var command strings.Builder
+	command.WriteString(fmt.Sprintf("*%d\r\n", len(args)))
 	for _, a := range args {
-		command += fmt.Sprintf("$%d\r\n%s\r\n", len(a), a)
+		command.WriteString(fmt.Sprintf("$%d\r\n%s\r\n", len(a), a))
 	}
-	return command
+	return command.String()
 }
 
 // commandVersion is the first line that a command prints.

@@ -36,11 +36,12 @@ func (p *page) paragraph(format string, args ...any) {
 
 // table appends a Markdown table. align is the delimiter cell, such as "--:", for all columns but the first.
 func (p *page) table(align string, head []string, rows [][]string) {
-	text := "| " + strings.Join(head, " | ") + " |\n|---|" + strings.Repeat(align+"|", len(head)-1) + "\n"
+	var text strings.Builder
+	text.WriteString("| " + strings.Join(head, " | ") + " |\n|---|" + strings.Repeat(align+"|", len(head)-1) + "\n")
 	for _, cells := range rows {
-		text += "| " + strings.Join(cells, " | ") + " |\n"
+		text.WriteString("| " + strings.Join(cells, " | ") + " |\n")
 	}
-	p.paragraph("%s", text)
+	p.paragraph("%s", text.String())
 }
 
 func markdown(r *results, charts map[string]string) string {

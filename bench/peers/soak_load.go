@@ -106,7 +106,7 @@ func (l *soakLoad) run(ctx context.Context, prefix string, d time.Duration) ([]*
 			case wayRESP:
 				driver = &bench.RESPDriver{Addrs: l.c.valkey, Workload: w}
 			case wayPush:
-				push := &bench.PushDriver{HTTPDriver: bench.HTTPDriver{Addrs: l.c.http, Workload: w}}
+				push := &bench.PushDriver{Addrs: l.c.http, Workload: w}
 				defer func() { err = errors.Join(err, push.Close()) }()
 				driver = push
 			}
@@ -172,7 +172,8 @@ func (l *soakLoad) trim(ctx context.Context, stream string) error {
 }
 
 func (l *soakLoad) table(results []*bench.Result) string {
-	table := "| load | messages/s | published | acknowledged by its consumers | failed requests |\n|---|--:|--:|--:|--:|\n"
+	var table strings.Builder
+	table.WriteString("| load | messages/s | published | acknowledged by its consumers | failed requests |\n|---|--:|--:|--:|--:|\n")
 	for i, r := range results {
 		acknowledged, failed := "–", "0"
 		if l.parts[i].w.Consumers > 0 {
@@ -181,9 +182,9 @@ func (l *soakLoad) table(results []*bench.Result) string {
 		if len(r.Failed) > 0 {
 			failed = fmt.Sprint(r.Failed)
 		}
-		table += fmt.Sprintf("| %s | %s | %s | %s | %s |\n", l.parts[i].title, bench.FormatCount(r.MessagesPerSecond()), bench.FormatCount(float64(r.Messages)), acknowledged, failed)
+		table.WriteString(fmt.Sprintf("| %s | %s | %s | %s | %s |\n", l.parts[i].title, bench.FormatCount(r.MessagesPerSecond()), bench.FormatCount(float64(r.Messages)), acknowledged, failed))
 	}
-	return table + fmt.Sprintf("\nOne in %d of %s job deliveries and %s pushed batches failed on purpose and was retried.\n",
+	return table.String() + fmt.Sprintf("\nOne in %d of %s job deliveries and %s pushed batches failed on purpose and was retried.\n",
 		failEvery, bench.FormatCount(float64(l.jobs.Load())), bench.FormatCount(float64(l.batches.Load())))
 }
 

@@ -191,7 +191,7 @@ func (c *tercetCluster) run(ctx context.Context, w bench.Workload, way string, h
 	case wayHTTP:
 		return drive(ctx, w, &bench.HTTPDriver{Addrs: c.http[i : i+1], Workload: w, TLS: c.access.tls, Token: c.access.token}, hooks)
 	case wayPush:
-		d := &bench.PushDriver{HTTPDriver: bench.HTTPDriver{Addrs: c.http[i : i+1], Workload: w}}
+		d := &bench.PushDriver{Addrs: c.http[i : i+1], Workload: w}
 		res, err := drive(ctx, w, d, hooks)
 		return res, errors.Join(err, d.Close())
 	case wayRESP:
