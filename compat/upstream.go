@@ -54,7 +54,8 @@ func (s *Server) newProxy() *proxy.Pool {
 				out[i] = proxy.Shard(shard)
 			}
 			return out, err
-		}}
+		},
+	}
 }
 
 func (c *conn) upstreamRequest(args [][]byte) passthrough.Request {

@@ -136,7 +136,7 @@ func (r rabbitMQ) start(ctx context.Context, h *host, dir string) (cluster, erro
 	for i := range 3 {
 		name := fmt.Sprintf("rabbit%d", i+1)
 		// List only this node and earlier ones as seeds, or the node would wait for the later ones.
-		formation.WriteString(fmt.Sprintf("cluster_formation.classic_config.nodes.%d = %s@localhost\n", i+1, name))
+		fmt.Fprintf(&formation, "cluster_formation.classic_config.nodes.%d = %s@localhost\n", i+1, name)
 		config := fmt.Sprintf("listeners.tcp.1 = %s\nlog.file.level = error\nvm_memory_high_watermark.absolute = 2GB\ndisk_free_limit.absolute = 1GB\n%s",
 			loopback(ports[2*i+1]), formation.String())
 		if err := os.WriteFile(filepath.Join(dir, name+".conf"), []byte(config), 0o600); err != nil {

@@ -133,9 +133,9 @@ func redisCommand(ctx context.Context, addr string, args ...string) (string, err
 
 func respCommand(args ...string) string {
 	var command strings.Builder
-	command.WriteString(fmt.Sprintf("*%d\r\n", len(args)))
+	fmt.Fprintf(&command, "*%d\r\n", len(args))
 	for _, a := range args {
-		command.WriteString(fmt.Sprintf("$%d\r\n%s\r\n", len(a), a))
+		fmt.Fprintf(&command, "$%d\r\n%s\r\n", len(a), a)
 	}
 	return command.String()
 }

@@ -182,7 +182,7 @@ func (l *soakLoad) table(results []*bench.Result) string {
 		if len(r.Failed) > 0 {
 			failed = fmt.Sprint(r.Failed)
 		}
-		table.WriteString(fmt.Sprintf("| %s | %s | %s | %s | %s |\n", l.parts[i].title, bench.FormatCount(r.MessagesPerSecond()), bench.FormatCount(float64(r.Messages)), acknowledged, failed))
+		fmt.Fprintf(&table, "| %s | %s | %s | %s | %s |\n", l.parts[i].title, bench.FormatCount(r.MessagesPerSecond()), bench.FormatCount(float64(r.Messages)), acknowledged, failed)
 	}
 	return table.String() + fmt.Sprintf("\nOne in %d of %s job deliveries and %s pushed batches failed on purpose and was retried.\n",
 		failEvery, bench.FormatCount(float64(l.jobs.Load())), bench.FormatCount(float64(l.batches.Load())))

@@ -4,10 +4,10 @@ package proto
 const CmdAnnounced Kind = 63
 
 // Announced records that the notices of some dead letters are published. It first applies the group's lease ends and
-// expiries, so without receipts it only brings QueryUnannounced up to date. It needs feature level 9.
+// expiries, so without receipts it only brings query.Unannounced up to date. It needs feature level 9.
 type Announced struct {
 	Topic, Group string
-	// Receipts come from QueryUnannounced. Each names one parking: after a redrive it matches nothing.
+	// Receipts come from query.Unannounced. Each names one parking: after a redrive it matches nothing.
 	Receipts []Receipt
 }
 

@@ -385,7 +385,7 @@ func ParseMessageState(name string) (MessageState, bool) {
 	return StateAny, false
 }
 
-// MessageFilter selects the messages of a QueryBrowse. All conditions that are set must match.
+// MessageFilter selects the messages of a query.Browse. All conditions that are set must match.
 type MessageFilter struct {
 	// State is the message's state in Query.Group. StateDelayed needs no group.
 	State MessageState

@@ -182,7 +182,7 @@ func RefuseWith(res *Result, err error) error {
 	return nil
 }
 
-// BrowseScanMax limits how many messages one filtered browse examines. The caller continues at Answer.Next, even if none matched.
+// BrowseScanMax limits how many messages one filtered browse examines. The caller continues at the next page, even if none matched.
 const BrowseScanMax = 10_000
 
 // ErrorOf returns the error for a result's code, or nil for errs.OK.

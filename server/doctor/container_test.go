@@ -15,8 +15,7 @@ tercet_port_unauthenticated{port="valkey",bind="network"} 1
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := Node{Metrics: metrics,
-		Valkey: "0.0.0.0:6379"}
+	n := Node{Metrics: metrics, Valkey: "0.0.0.0:6379"}
 	return &Facts{Nodes: []Node{n}}
 }
 

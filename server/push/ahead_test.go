@@ -16,7 +16,7 @@ import (
 func TestNextMessageIsLeasedBeforeTheResponse(t *testing.T) {
 	r, e := newRig(t), newEndpointServer(t)
 	ids := []string{r.publish("orders", "1"), r.publish("orders", "2"), r.publish("orders", "3")}
-	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: e.URL, MaxConcurrency: n64(1)})
+	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: e.URL, MaxConcurrency: new(int64(1))})
 	for i, id := range ids {
 		p := e.next()
 		if p.id() != id || p.Header.Get("ce-vqsdeliverycount") != "1" {

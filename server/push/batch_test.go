@@ -42,7 +42,7 @@ func TestBatchFormatAndResults(t *testing.T) {
 	}
 	// The clock does not wait for responses, so the lease has to outlast every advance.
 	sub := r.create(wire.Subscription{
-		Topic: "t", ConsumerGroup: "g", URL: app.URL, BatchSize: n64(10), InlineBytesMax: n64(100), MaxDeliveries: n64(2), Park: settings.On, LeaseSeconds: n64(3600),
+		Topic: "t", ConsumerGroup: "g", URL: app.URL, BatchSize: new(int64(10)), InlineBytesMax: new(int64(100)), MaxDeliveries: new(int64(2)), Park: settings.On, LeaseSeconds: new(int64(3600)),
 	})
 	p := app.next()
 	events := p.events(t)
@@ -98,7 +98,7 @@ func TestBatchesOfABacklog(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, BatchSize: n64(30), MaxConcurrency: n64(60)})
+	r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, BatchSize: new(int64(30)), MaxConcurrency: new(int64(60))})
 	first, second := app.next(), app.next()
 	if g := r.group("t", "g"); len(first.events(t)) != 30 || len(second.events(t)) != 30 || g.Inflight != 60 {
 		t.Fatalf("%d and %d events, %d in flight", len(first.events(t)), len(second.events(t)), g.Inflight)
@@ -142,7 +142,7 @@ func TestBatchesOfAnOrderedGroup(t *testing.T) {
 	for _, body := range []string{"a1", "a2", "b1", "b2"} {
 		ids[body] = r.publish("t", body, "Content-Type", "text/plain", wire.HeaderKey, body[:1])
 	}
-	r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, BatchSize: n64(10), Ordered: true, LeaseSeconds: n64(3600)})
+	r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, BatchSize: new(int64(10)), Ordered: true, LeaseSeconds: new(int64(3600))})
 	next := func(want string) *pushed {
 		t.Helper()
 		p := app.next()
@@ -165,7 +165,7 @@ func TestBatchRerunsACoalescedMessage(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
 	publish := func(body string) { r.publish("t", body, "Content-Type", "text/plain", wire.HeaderConcurrencyKey, "k") }
 	publish("first")
-	r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, BatchSize: n64(10), MaxDeliveries: n64(2), LeaseSeconds: n64(3600)})
+	r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, BatchSize: new(int64(10)), MaxDeliveries: new(int64(2)), LeaseSeconds: new(int64(3600))})
 	for rerun := range uint64(4) {
 		p := app.next()
 		var handoffs uint64
@@ -189,8 +189,8 @@ func TestBatchRerunsACoalescedMessage(t *testing.T) {
 
 func TestBatchSizeIsChecked(t *testing.T) {
 	for want, s := range map[string]wire.Subscription{
-		"batchSize must be from 1 to 100": {BatchSize: n64(101)},
-		"batchSize needs the type":        {BatchSize: n64(2), Type: wire.PushV1Beta},
+		"batchSize must be from 1 to 100": {BatchSize: new(int64(101))},
+		"batchSize needs the type":        {BatchSize: new(int64(2)), Type: wire.PushV1Beta},
 	} {
 		s.Topic, s.ConsumerGroup, s.URL = "t", "g", "https://app.example.com"
 		if _, err := fromWire(&s, new(Guard)); err == nil || !strings.Contains(err.Error(), want) {
@@ -204,7 +204,7 @@ func TestBatchKeepsPayloadsAndKeys(t *testing.T) {
 	const payload = "{ \"a\": [1,  2],\n\t\"b\": 1.0 }"
 	r.publish("t", payload, "Content-Type", "application/json", wire.HeaderKey, "caf\xe9", "X-Name", "Ren\xe9")
 	r.publish("t", "", "Content-Type", "text/plain")
-	r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, BatchSize: n64(10)})
+	r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, BatchSize: new(int64(10))})
 	p := app.next()
 	events := p.events(t)
 	if e := events[0]; string(e["data"]) != payload || e.text("tercetkey") != "café" || !strings.Contains(e.text("tercetheaders"), "René") || string(events[1]["data"]) != `""` {

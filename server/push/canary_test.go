@@ -27,10 +27,10 @@ func TestGoodMessageBehindPoison(t *testing.T) {
 		poison, status int
 		sub            wire.Subscription
 	}{
-		"504 one at a time": {15, 504, wire.Subscription{Topic: "orders", MaxConcurrency: n64(1)}},
+		"504 one at a time": {15, 504, wire.Subscription{Topic: "orders", MaxConcurrency: new(int64(1))}},
 		"503":               {60, 503, wire.Subscription{Topic: "orders"}},
 		"hang":              {40, hang, wire.Subscription{Topic: "orders"}},
-		"routing only":      {60, 503, wire.Subscription{Topic: "ord*", InlineBytesMax: n64(0)}},
+		"routing only":      {60, 503, wire.Subscription{Topic: "ord*", InlineBytesMax: new(int64(0))}},
 		"one deployment":    {60, 503, wire.Subscription{Topic: "orders", DeploymentID: "blue"}},
 	} {
 		t.Run(name, func(t *testing.T) {

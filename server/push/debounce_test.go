@@ -21,7 +21,7 @@ func TestDeliveriesHaveNoDebounceHeaders(t *testing.T) {
 			t.Errorf("%s: %s", way, got)
 		}
 	}
-	for group, s := range map[string]wire.Subscription{"inline": {}, "routing": {InlineBytesMax: n64(1)}, "batch": {BatchSize: n64(10)}} {
+	for group, s := range map[string]wire.Subscription{"inline": {}, "routing": {InlineBytesMax: new(int64(1))}, "batch": {BatchSize: new(int64(10))}} {
 		s.Topic, s.ConsumerGroup, s.URL = "t", group, app.URL
 		r.create(s)
 		p := app.next()

@@ -166,7 +166,7 @@ func TestDeploymentsPinnedClient(t *testing.T) {
 		}
 		return res.StatusCode, m.ReceiptHandle
 	}
-	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: rest.URL, InlineBytesMax: n64(10)})
+	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: rest.URL, InlineBytesMax: new(int64(10))})
 	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: blue.URL, DeploymentID: "blue"})
 	for _, header := range [][]string{nil, {wire.HeaderDeployment, "old"}} {
 		r.publish("orders", "short", header...)

@@ -66,7 +66,7 @@ func TestEndpointDown(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: "http://" + address, RetryAfterSeconds: n64(1)})
+	s := r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: "http://" + address, RetryAfterSeconds: new(int64(1))})
 	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "other", URL: other.URL})
 	const messages = 20
 	for i := range messages {
@@ -107,7 +107,7 @@ func TestEndpointDown(t *testing.T) {
 func TestEndpointHangs(t *testing.T) {
 	r, slow, quick := newRig(t), newEndpointServer(t), newEndpointServer(t)
 	begun := time.Now()
-	hung := r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "slow", URL: slow.URL, RetryAfterSeconds: n64(600), TimeoutSeconds: n64(1)})
+	hung := r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "slow", URL: slow.URL, RetryAfterSeconds: new(int64(600)), TimeoutSeconds: new(int64(1))})
 	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "quick", URL: quick.URL})
 	const messages = 40
 	for i := range messages {
@@ -221,7 +221,7 @@ func TestEndpointHangsAndIsLeft(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r, hung := newRig(t), newEndpointServer(t)
-			w := wire.Subscription{Topic: "order-*", ConsumerGroup: "g", URL: hung.URL, LeaseSeconds: new(leaseMax), MaxDeliveries: n64(1)}
+			w := wire.Subscription{Topic: "order-*", ConsumerGroup: "g", URL: hung.URL, LeaseSeconds: new(leaseMax), MaxDeliveries: new(int64(1))}
 			waiting := r.hangs(w, hung, orders())
 			if err := leave(r, w); err != nil {
 				t.Fatal(err)
@@ -287,7 +287,7 @@ func TestEndpointSlow(t *testing.T) {
 // 429 with Retry-After stops pushes for as long, and the message comes again no sooner.
 func TestEndpointThrottles(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
-	s := r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: n64(1)})
+	s := r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: new(int64(1))})
 	r.publish("orders", "m")
 	begun := time.Now()
 	app.next().reply(429, "Retry-After", "2")
@@ -355,7 +355,7 @@ func TestClientCertificate(t *testing.T) {
 	app.Config.ErrorLog = r.d.log.StandardLogger(nil)
 	app.StartTLS()
 	t.Cleanup(app.stop)
-	base := wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: n64(1)}
+	base := wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: new(int64(1))}
 
 	without := base
 	s := r.create(without)
@@ -428,7 +428,7 @@ func TestRotation(t *testing.T) {
 	if again.Secret != "" || again.Change != "unchanged" {
 		t.Errorf("%+v", again)
 	}
-	last, err := r.RotateSecret(t.Context(), s.ID, wire.RotateSecret{OverlapSeconds: n64(0)})
+	last, err := r.RotateSecret(t.Context(), s.ID, wire.RotateSecret{OverlapSeconds: new(int64(0))})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -469,7 +469,7 @@ func TestLeadershipMoves(t *testing.T) {
 		}
 		return nil, -1
 	}
-	s := rigs[0].create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: n64(1)})
+	s := rigs[0].create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: new(int64(1))})
 	rigs[0].publish("orders", "one")
 	before := app.next()
 	var first, follower *rig
@@ -513,7 +513,7 @@ func TestLeadershipMoves(t *testing.T) {
 // A node that stops cuts off the requests that take too long, and leaves their messages to the handlers, which still work.
 func TestStopLeavesLeases(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
-	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: n64(1)})
+	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: new(int64(1))})
 	r.publish("orders", "m")
 	p := app.next()
 	patienceOver, cancel := context.WithCancel(t.Context())
@@ -526,8 +526,8 @@ func TestStopLeavesLeases(t *testing.T) {
 // goes on.
 func TestHandlerOutlastsItsRequest(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
-	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: n64(1)})
-	r.create(wire.Subscription{Topic: "routed", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: n64(1), InlineBytesMax: n64(0)})
+	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: new(int64(1))})
+	r.create(wire.Subscription{Topic: "routed", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: new(int64(1)), InlineBytesMax: new(int64(0))})
 	r.publish("orders", "m")
 	p := app.next()
 	if status := r.lease(p, http.MethodPatch, `{"visibilityTimeoutSeconds":300}`); status != 200 {
@@ -557,7 +557,7 @@ func TestHandlerOutlastsItsRequest(t *testing.T) {
 // A subscription's documents: idempotent, replaced as a whole, listed, paused, deleted; groups stay.
 func TestSubscriptions(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
-	base := wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, Paused: true, Source: "test", MaxDeliveries: n64(7), MaxConcurrency: n64(2)}
+	base := wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, Paused: true, Source: "test", MaxDeliveries: new(int64(7)), MaxConcurrency: new(int64(2))}
 	s := r.create(base)
 	if s.Change != "created" || s.ID != SubscriptionID("orders", "g", "") || s.Secret == "" || *s.RetryAfterSeconds != 60 || *s.TimeoutSeconds != 1800 || *s.LeaseSeconds != 60 {
 		t.Errorf("%+v", s)
@@ -612,8 +612,8 @@ func TestSubscriptions(t *testing.T) {
 	app.none()
 	for _, bad := range []wire.Subscription{
 		{}, {Topic: "a*b", ConsumerGroup: "g", URL: app.URL}, {Topic: "t", ConsumerGroup: "g/h", URL: app.URL}, {Topic: "t", ConsumerGroup: "g", URL: app.URL, Type: "queue/v3"},
-		{Topic: "t", ConsumerGroup: "g", URL: app.URL, MaxConcurrency: n64(0)}, {Topic: "t", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: n64(0)},
-		{Topic: "t", ConsumerGroup: "g", URL: app.URL, LeaseSeconds: n64(29)}, {Topic: "t", ConsumerGroup: "g", URL: app.URL, InlineBytesMax: n64(1 << 20)},
+		{Topic: "t", ConsumerGroup: "g", URL: app.URL, MaxConcurrency: new(int64(0))}, {Topic: "t", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: new(int64(0))},
+		{Topic: "t", ConsumerGroup: "g", URL: app.URL, LeaseSeconds: new(int64(29))}, {Topic: "t", ConsumerGroup: "g", URL: app.URL, InlineBytesMax: new(int64(1 << 20))},
 		{Topic: "t", ConsumerGroup: "g", URL: app.URL, BearerToken: "a\nb"}, {Topic: "t", ConsumerGroup: "g", URL: app.URL, Secret: "guess"},
 		{Topic: "t", ConsumerGroup: "g", URL: app.URL, DeploymentID: "a b"}, {Topic: "t", ConsumerGroup: "g", URL: deadURL(t) + "/\x7f"},
 	} {
@@ -638,8 +638,8 @@ func (h hangingUp) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, er
 // set by hand.
 func TestDeletedSettings(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
-	r.create(wire.Subscription{Topic: "order-*", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: n64(1), MaxConcurrency: n64(9)})
-	own := wire.Subscription{Topic: "order-own", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: n64(1), MaxDeliveries: n64(3), MaxConcurrency: n64(2), InitialDelaySeconds: n64(3600)}
+	r.create(wire.Subscription{Topic: "order-*", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: new(int64(1)), MaxConcurrency: new(int64(9))})
+	own := wire.Subscription{Topic: "order-own", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: new(int64(1)), MaxDeliveries: new(int64(3)), MaxConcurrency: new(int64(2)), InitialDelaySeconds: new(int64(3600))}
 	first := r.create(own)
 	if s := r.group("order-own", "g").Settings; s.MaxDeliveries != 3 || s.MaxConcurrency != 2 || s.InitialDelay != time.Hour || s.NotBefore == 0 {
 		t.Fatalf("the group's settings are %+v", s)
@@ -664,7 +664,7 @@ func TestDeletedSettings(t *testing.T) {
 	r.ack(p)
 	p.reply(200)
 
-	alone := r.create(wire.Subscription{Topic: "alone", ConsumerGroup: "g", URL: app.URL, MaxDeliveries: n64(3), MaxConcurrency: n64(2)})
+	alone := r.create(wire.Subscription{Topic: "alone", ConsumerGroup: "g", URL: app.URL, MaxDeliveries: new(int64(3)), MaxConcurrency: new(int64(2))})
 	// Once it pushes, the subscription has set the group for the last time.
 	r.publish("alone", "m")
 	p = app.next()
@@ -682,7 +682,7 @@ func TestDeletedSettings(t *testing.T) {
 	}
 
 	// A client that hangs up in the middle leaves neither a group without the subscription nor its bounds.
-	left := wire.Subscription{Topic: "left", ConsumerGroup: "g", URL: app.URL, MaxDeliveries: n64(3)}
+	left := wire.Subscription{Topic: "left", ConsumerGroup: "g", URL: app.URL, MaxDeliveries: new(int64(3))}
 	ctx, hangUp := context.WithCancel(t.Context())
 	d := &Dispatcher{backend: hangingUp{r.node, hangUp}, cells: singleCell{r.node}, guard: &Guard{Allow: loopback}}
 	made, created, _, err := d.Create(ctx, &left, false)
@@ -734,7 +734,7 @@ func (l losing) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error
 // that was stored all the same is told as that.
 func TestNotStored(t *testing.T) {
 	r := newRig(t)
-	w := wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: deadURL(t), Paused: true, MaxDeliveries: n64(3), MaxConcurrency: n64(2), InitialDelaySeconds: n64(60)}
+	w := wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: deadURL(t), Paused: true, MaxDeliveries: new(int64(3)), MaxConcurrency: new(int64(2)), InitialDelaySeconds: new(int64(60))}
 	check := func(stores bool, want proto.GroupSettings) wire.Subscription {
 		t.Helper()
 		d := &Dispatcher{backend: losing{r.node, stores}, cells: singleCell{r.node}, guard: &Guard{Allow: loopback}}
@@ -749,7 +749,7 @@ func TestNotStored(t *testing.T) {
 		return out
 	}
 	check(false, proto.GroupSettings{})
-	old := r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: w.URL, Paused: true, MaxDeliveries: n64(5), InitialDelaySeconds: n64(90)})
+	old := r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: w.URL, Paused: true, MaxDeliveries: new(int64(5)), InitialDelaySeconds: new(int64(90))})
 	check(false, proto.GroupSettings{MaxDeliveries: 5, InitialDelay: 90 * time.Second})
 	if err := r.DeleteSubscription(t.Context(), old.ID); err != nil {
 		t.Fatal(err)
@@ -762,7 +762,7 @@ func TestNotStored(t *testing.T) {
 // A topic or group that is deleted and made anew has what its subscription asks for again.
 func TestMadeAnew(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
-	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: n64(1), MaxDeliveries: n64(1), Park: settings.On})
+	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: new(int64(1)), MaxDeliveries: new(int64(1)), Park: settings.On})
 	parks := func(when string) {
 		t.Helper()
 		app.next().reply(500)
@@ -788,7 +788,7 @@ func TestMadeAnew(t *testing.T) {
 // does not bring it back.
 func TestDeleted(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
-	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, InitialDelaySeconds: n64(3600)})
+	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, InitialDelaySeconds: new(int64(3600))})
 	r.publish("orders", "m")
 	r.advance(2 * time.Hour)
 	app.next().reply(200)
@@ -895,7 +895,7 @@ func TestMonitorScope(t *testing.T) {
 // Dead letters are a subscription's affair: with a pattern, each topic that appears has a group that parks.
 func TestPark(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
-	w := wire.Subscription{Topic: "order-*", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: n64(1), MaxDeliveries: n64(2), Park: settings.On, ParkedRetentionSeconds: n64(86400)}
+	w := wire.Subscription{Topic: "order-*", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: new(int64(1)), MaxDeliveries: new(int64(2)), Park: settings.On, ParkedRetentionSeconds: new(int64(86400))}
 	s := r.create(w)
 	if s.Park != settings.On || s.ParkedRetentionSeconds == nil || *s.ParkedRetentionSeconds != 86400 {
 		t.Errorf("%+v", s)
@@ -914,7 +914,7 @@ func TestPark(t *testing.T) {
 	if g := r.group("order-new", "g"); g.Settings.Park != settings.Unset || g.Settings.ParkedRetention != 0 || g.Settings.MaxDeliveries != 2 {
 		t.Errorf("the group's settings are %+v", g.Settings)
 	}
-	w.ParkedRetentionSeconds = n64(0)
+	w.ParkedRetentionSeconds = new(int64(0))
 	if _, err := r.CreateSubscription(t.Context(), w, false); err == nil {
 		t.Errorf("%+v was accepted", w)
 	}

@@ -56,8 +56,8 @@ func TestEchoedHeaderIsNotRecorded(t *testing.T) {
 	}{
 		{nil, func(p *pushed, _ string) { p.reply(401, "", secret) }},
 		{nil, func(p *pushed, _ string) { p.reply(200, errorHeader, secret, "", sdkSuccessBody) }},
-		{n64(2), func(p *pushed, _ string) { p.reply(401, "", secret) }},
-		{n64(2), func(p *pushed, id string) {
+		{new(int64(2)), func(p *pushed, _ string) { p.reply(401, "", secret) }},
+		{new(int64(2)), func(p *pushed, id string) {
 			p.reply(200, "", fmt.Sprintf(`{"results":[{"id":%q,"status":"retry","error":%q}]}`, id, secret))
 		}},
 	} {

@@ -42,7 +42,7 @@ func TestStateFollowsRecentResults(t *testing.T) {
 	}{"handler errors": {500, 100}, "messages that are not fetched": {200, 0}} {
 		t.Run(name, func(t *testing.T) {
 			r, app := newRig(t), newEndpointServer(t)
-			sub := r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, MaxDeliveries: n64(1), InlineBytesMax: new(failure.inline)})
+			sub := r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, MaxDeliveries: new(int64(1)), InlineBytesMax: new(failure.inline)})
 			requests := uint64(0)
 			serve := func(n int, succeed bool, want string) {
 				t.Helper()

@@ -10,7 +10,7 @@ import (
 )
 
 func TestCancelledPushIsClosed(t *testing.T) {
-	for name, inline := range map[string]*int64{"inline": nil, "by ID": n64(0)} {
+	for name, inline := range map[string]*int64{"inline": nil, "by ID": new(int64(0))} {
 		t.Run(name, func(t *testing.T) {
 			r, app := newRig(t), newEndpointServer(t)
 			sub := r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, InlineBytesMax: inline, Ordered: true})
@@ -43,9 +43,9 @@ func TestCancelledPushIsClosed(t *testing.T) {
 func TestEndpointSnoozes(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
 	for topic, s := range map[string]wire.Subscription{
-		"inline": {}, "byID": {InlineBytesMax: n64(0)}, "wholeBatch": {BatchSize: n64(10)}, "result": {BatchSize: n64(10)},
+		"inline": {}, "byID": {InlineBytesMax: new(int64(0))}, "wholeBatch": {BatchSize: new(int64(10))}, "result": {BatchSize: new(int64(10))},
 	} {
-		s.Topic, s.ConsumerGroup, s.URL, s.MaxDeliveries = topic, "g", app.URL, n64(1)
+		s.Topic, s.ConsumerGroup, s.URL, s.MaxDeliveries = topic, "g", app.URL, new(int64(1))
 		sub, id := r.create(s), r.publish(topic, "x")
 		switch p := app.next(); topic {
 		case "result":

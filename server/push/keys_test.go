@@ -43,7 +43,7 @@ func TestOrderedSubscription(t *testing.T) {
 // A message whose handler has asked for a later delivery, by extending the lease, does not count against its key's limit meanwhile.
 func TestPostponedMessageFreesItsKey(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
-	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, KeyConcurrency: n64(1)})
+	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, KeyConcurrency: new(int64(1))})
 	r.publish("orders", "later", wire.HeaderKey, "a")
 	r.publish("orders", "now", wire.HeaderKey, "a")
 	p := app.next()

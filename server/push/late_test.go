@@ -14,11 +14,11 @@ import (
 func TestMessageExpiresWhileItsHandlerRuns(t *testing.T) {
 	t.Parallel()
 	for name, s := range map[string]wire.Subscription{
-		"inline": {}, "batch": {BatchSize: n64(10)}, "batch by ID": {BatchSize: n64(10), InlineBytesMax: n64(0)},
+		"inline": {}, "batch": {BatchSize: new(int64(10))}, "batch by ID": {BatchSize: new(int64(10)), InlineBytesMax: new(int64(0))},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r, app := newRig(t), newEndpointServer(t)
-			s.Topic, s.ConsumerGroup, s.URL, s.Park, s.LeaseSeconds = "t", "g", app.URL, settings.On, n64(600)
+			s.Topic, s.ConsumerGroup, s.URL, s.Park, s.LeaseSeconds = "t", "g", app.URL, settings.On, new(int64(600))
 			r.create(s)
 			expired := func() *pushed {
 				id := r.publish("t", "x", "Vqs-Retention-Seconds", "60")

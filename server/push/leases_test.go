@@ -18,7 +18,7 @@ import (
 func TestQueuedPushWithoutALeaseIsNotSent(t *testing.T) {
 	t.Parallel()
 	for name, s := range map[string]wire.Subscription{
-		"inline": {}, "batch": {BatchSize: n64(10)}, "batch by ID": {BatchSize: n64(10), InlineBytesMax: n64(0)},
+		"inline": {}, "batch": {BatchSize: new(int64(10))}, "batch by ID": {BatchSize: new(int64(10)), InlineBytesMax: new(int64(0))},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r, app := newRig(t), newEndpointServer(t)
@@ -53,7 +53,7 @@ func TestQueuedPushWithoutALeaseIsNotSent(t *testing.T) {
 
 func TestAnotherDeploymentFinishesAPush(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
-	r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, DeploymentID: "dpl_1", InlineBytesMax: n64(6)})
+	r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, DeploymentID: "dpl_1", InlineBytesMax: new(int64(6))})
 	asNext := func(method, path, body string) (receipt string) {
 		req, _ := http.NewRequestWithContext(t.Context(), method, r.url+"/api/v3/topic/t/consumer/g/"+path, strings.NewReader(body))
 		req.Header = http.Header{"Vqs-Deployment-Id": {"dpl_2"}, "Accept": {"application/x-ndjson"}}
@@ -82,7 +82,7 @@ func TestAnotherDeploymentFinishesAPush(t *testing.T) {
 
 func TestHandlerErrorReachesTheDeadLetter(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
-	r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, MaxDeliveries: n64(1), Park: settings.On})
+	r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, MaxDeliveries: new(int64(1)), Park: settings.On})
 	for i, c := range []struct {
 		status             int
 		header, body, want string
@@ -103,7 +103,7 @@ func TestHandlerErrorReachesTheDeadLetter(t *testing.T) {
 
 func TestOutageLongerThanTheRetention(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
-	s := wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, MaxDeliveries: n64(5), Park: settings.On, Paused: true, InlineBytesMax: n64(0)}
+	s := wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, MaxDeliveries: new(int64(5)), Park: settings.On, Paused: true, InlineBytesMax: new(int64(0))}
 	r.create(s)
 	sizes := map[string]int64{}
 	for _, size := range []int{10, 5 << 20} {

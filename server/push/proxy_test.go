@@ -50,7 +50,7 @@ func TestProxyResponseLeavesARunningHandlerItsLease(t *testing.T) {
 	}
 	for i, c := range scenarios {
 		topic := fmt.Sprint("t", i)
-		s := r.create(wire.Subscription{Topic: topic, ConsumerGroup: "g", URL: app.URL, InlineBytesMax: &c.inline, LeaseSeconds: n64(600)})
+		s := r.create(wire.Subscription{Topic: topic, ConsumerGroup: "g", URL: app.URL, InlineBytesMax: &c.inline, LeaseSeconds: new(int64(600))})
 		r.publish(topic, "m")
 		p := app.next()
 		c.handler(p)
@@ -65,7 +65,7 @@ func TestProxyResponseLeavesARunningHandlerItsLease(t *testing.T) {
 
 func TestOverloadAfterAReleaseCounts(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
-	s := r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, MaxDeliveries: n64(1)})
+	s := r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, MaxDeliveries: new(int64(1))})
 	r.publish("t", "m")
 	p := app.next()
 	r.lease(p, http.MethodPatch, `{"visibilityTimeoutSeconds":0}`)
@@ -78,7 +78,7 @@ func TestOverloadAfterAReleaseCounts(t *testing.T) {
 
 func TestCrashOrHangBehindAProxy(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
-	s := r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: n64(1)})
+	s := r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: new(int64(1))})
 	r.publish("t", "m")
 	crashed := app.next()
 	r.lease(crashed, http.MethodPatch, `{"visibilityTimeoutSeconds":300}`)

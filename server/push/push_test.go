@@ -108,7 +108,7 @@ func TestDeadlineUnderAVirtualClock(t *testing.T) {
 // A 2xx is no acknowledgement: what nobody acknowledged comes again when its lease is over, and not before.
 func TestAnswerWithoutAcknowledgement(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
-	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: n64(1), LeaseSeconds: n64(100)})
+	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: new(int64(1)), LeaseSeconds: new(int64(100))})
 	r.publish("orders", "m")
 	app.next().reply(200)
 	r.settled()
@@ -149,7 +149,7 @@ func TestAcknowledgedAndCutOff(t *testing.T) {
 // A failed delivery comes again retryAfterSeconds later, whatever the lease; a 500 does not touch the breaker.
 func TestFailedDelivery(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
-	s := r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: n64(300)})
+	s := r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: new(int64(300))})
 	r.publish("orders", "m")
 	for i, status := range []int{500, 400, 404, 410, 501, 302, 500, 500} {
 		p := app.next()
@@ -185,7 +185,7 @@ func TestFailedDelivery(t *testing.T) {
 // The lease decides: what the handler has said to the queue holds against a failed answer.
 func TestHandlerDecides(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
-	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: n64(10)})
+	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: new(int64(10))})
 	r.publish("orders", "acknowledged, then failed")
 	p := app.next()
 	r.ack(p)
@@ -228,12 +228,12 @@ func TestRoutingOnly(t *testing.T) {
 	}{
 		{"large", large, wire.Subscription{}},
 		{"empty", "", wire.Subscription{}},
-		{"configured", "seven..", wire.Subscription{InlineBytesMax: n64(6)}},
+		{"configured", "seven..", wire.Subscription{InlineBytesMax: new(int64(6))}},
 		{"v1beta", "small", wire.Subscription{Type: wire.PushV1Beta}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			r, app := newRig(t), newEndpointServer(t)
-			c.s.Topic, c.s.ConsumerGroup, c.s.URL, c.s.RetryAfterSeconds, c.s.MaxConcurrency = "orders", "g", app.URL, n64(50), n64(1)
+			c.s.Topic, c.s.ConsumerGroup, c.s.URL, c.s.RetryAfterSeconds, c.s.MaxConcurrency = "orders", "g", app.URL, new(int64(50)), new(int64(1))
 			r.create(c.s)
 			id := r.publish("orders", c.body)
 			p := app.next()
@@ -290,7 +290,7 @@ func TestRoutingOnly(t *testing.T) {
 // A routing-only push is not made a second time while its request runs, however long that is.
 func TestRoutingOnlyKeepsItsLease(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
-	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, InlineBytesMax: n64(0), LeaseSeconds: n64(60)})
+	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, InlineBytesMax: new(int64(0)), LeaseSeconds: new(int64(60))})
 	r.publish("orders", "m")
 	p := app.next()
 	push := &push{d: r.d, runner: r.d.runners[SubscriptionID("orders", "g", "")], topic: "orders"}
@@ -333,7 +333,7 @@ func topicIncarnation(t *testing.T, r *rig, topic string) uint64 {
 // A poisoned message blocks nobody, at concurrency 1 too, and is given up after maxDeliveries.
 func TestPoison(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
-	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: n64(1), MaxConcurrency: n64(1), MaxDeliveries: n64(3)})
+	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: new(int64(1)), MaxConcurrency: new(int64(1)), MaxDeliveries: new(int64(3))})
 	r.publish("orders", "poison")
 	for i := range 4 {
 		r.publish("orders", fmt.Sprint("good ", i))
@@ -414,7 +414,7 @@ func TestPutOff(t *testing.T) {
 
 func testPutOff(t *testing.T, inline int64) {
 	r, app := newRig(t), newEndpointServer(t)
-	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, MaxConcurrency: n64(1), InlineBytesMax: &inline})
+	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, MaxConcurrency: new(int64(1)), InlineBytesMax: &inline})
 	next := func() *pushed {
 		t.Helper()
 		p := app.next()
@@ -491,7 +491,7 @@ func TestChangeLosesNothing(t *testing.T) {
 	}))
 	defer app.Close()
 	const messages = 100
-	w := wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, MaxDeliveries: n64(1)}
+	w := wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, MaxDeliveries: new(int64(1))}
 	r.create(w)
 	published, changed := make(chan struct{}), make(chan struct{})
 	go func() {
@@ -535,7 +535,7 @@ func TestInitialDelay(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
 	r.publish("orders", "old")
 	r.advance(time.Hour)
-	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, InitialDelaySeconds: n64(100)})
+	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, InitialDelaySeconds: new(int64(100))})
 	r.advance(90 * time.Second)
 	r.publish("orders", "new")
 	r.hidden("orders", "g")
@@ -559,12 +559,12 @@ func TestInitialDelay(t *testing.T) {
 	p.reply(200)
 	// Another deployment's subscription holds back nothing of this one.
 	before := r.group("orders", "g").Settings
-	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, DeploymentID: "new", InitialDelaySeconds: n64(1000)})
+	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, DeploymentID: "new", InitialDelaySeconds: new(int64(1000))})
 	if s := r.group("orders", "g").Settings; s.InitialDelay != before.InitialDelay || s.NotBefore != before.NotBefore {
 		t.Errorf("with another deployment the group's settings are %+v, before %+v", s, before)
 	}
 	// A delay that is taken back ends.
-	late := wire.Subscription{Topic: "late", ConsumerGroup: "g", URL: app.URL, InitialDelaySeconds: n64(604800)}
+	late := wire.Subscription{Topic: "late", ConsumerGroup: "g", URL: app.URL, InitialDelaySeconds: new(int64(604800))}
 	r.create(late)
 	r.publish("late", "m")
 	until(t, "the subscription to have set its group", func() error {
@@ -629,7 +629,7 @@ func TestWildcard(t *testing.T) {
 // retryAfterSeconds, and not when the SDK's lease would have run out.
 func TestRoutingOnlyFailed(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
-	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: n64(20), InlineBytesMax: n64(0)})
+	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: new(int64(20)), InlineBytesMax: new(int64(0))})
 	id := r.publish("orders", "m")
 	for i := range uint32(3) {
 		p := app.next()
@@ -659,7 +659,7 @@ func TestRoutingOnlyFailed(t *testing.T) {
 // last delivery, that of another consumer of the group.
 func TestRoutingOnlyAnswered(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
-	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: n64(1), MaxDeliveries: n64(2), InlineBytesMax: n64(0)})
+	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: new(int64(1)), MaxDeliveries: new(int64(2)), InlineBytesMax: new(int64(0))})
 	id := r.publish("orders", "m")
 	settle := func(d proto.Delivery, s proto.Settle) {
 		t.Helper()
@@ -693,7 +693,7 @@ func TestRoutingOnlyAnswered(t *testing.T) {
 // also when they do not travel with their push and their own time is over.
 func TestRedriven(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
-	w := wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, MaxDeliveries: n64(1), Park: settings.On, ParkedRetentionSeconds: n64(7 * 86400)}
+	w := wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, MaxDeliveries: new(int64(1)), Park: settings.On, ParkedRetentionSeconds: new(int64(7 * 86400))}
 	r.create(w)
 	want := map[string]string{r.publish("orders", "small"): "small", r.publish("orders", ""): ""}
 	for range want {
@@ -748,7 +748,7 @@ func TestClock(t *testing.T) {
 		got = nil
 		return out
 	}
-	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: n64(3600)})
+	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: new(int64(3600))})
 	for _, hours := range []int{3, 1, 2} {
 		r.publish("orders", fmt.Sprint(hours), "Vqs-Delay-Seconds", fmt.Sprint(hours*3600), "Vqs-Retention-Seconds", fmt.Sprint(hours*3600+1800))
 	}

@@ -14,7 +14,7 @@ import (
 // A retry waits for the rate like a new message, and the handler's receive by ID is not a second delivery.
 func TestRateLimitedSubscription(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
-	s := wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, InlineBytesMax: n64(0)}
+	s := wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, InlineBytesMax: new(int64(0))}
 	if err := json.Unmarshal([]byte(`{"rate":"1/h"}`), settings.Subscription(&s)); err != nil {
 		t.Fatal(err)
 	}

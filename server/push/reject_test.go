@@ -30,7 +30,7 @@ func TestEndpointRejects(t *testing.T) {
 	}))
 	defer app.Close()
 	for topic, s := range map[string]wire.Subscription{
-		"inline": {}, "wholeBatch": {BatchSize: n64(1)}, "byID": {InlineBytesMax: n64(0)}, "batch": {BatchSize: n64(10)},
+		"inline": {}, "wholeBatch": {BatchSize: new(int64(1))}, "byID": {InlineBytesMax: new(int64(0))}, "batch": {BatchSize: new(int64(10))},
 	} {
 		s.Topic, s.ConsumerGroup, s.URL, s.Park = topic, "g", app.URL+"/"+topic, settings.On
 		r.create(s)

@@ -31,7 +31,7 @@ func TestBatchDoesNotAcknowledgeAPayloadThatWasNotSent(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
 	r.publish("t", "small")
 	ignored, fetched := r.publish("t", "too large"), r.publish("t", "too large")
-	sub := r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, BatchSize: n64(3), InlineBytesMax: n64(5)})
+	sub := r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, BatchSize: new(int64(3)), InlineBytesMax: new(int64(5))})
 	p := app.next()
 	r.receiveID("t", "g", fetched)
 	p.reply(204)
@@ -43,7 +43,7 @@ func TestBatchDoesNotAcknowledgeAPayloadThatWasNotSent(t *testing.T) {
 
 func TestPayloadIsPushedByIDAfterA413(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
-	r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, MaxDeliveries: n64(1)})
+	r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, MaxDeliveries: new(int64(1))})
 	id := r.publish("t", "large")
 	app.next().reply(413)
 	p := app.next()
@@ -65,7 +65,7 @@ func TestBatchIsSplitAfterA413(t *testing.T) {
 	for _, size := range []int{1, 5000, 1, 1} {
 		r.publish("t", strings.Repeat("x", size))
 	}
-	r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, BatchSize: n64(4), MaxDeliveries: n64(1)})
+	r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, BatchSize: new(int64(4)), MaxDeliveries: new(int64(1))})
 	for i, want := range []int{4, 2, 1, 1, 1, 2} {
 		p, status := app.next(), 204
 		switch events := p.events(t); {
@@ -99,10 +99,10 @@ func TestRetryDelay(t *testing.T) {
 }
 
 func TestRetryDelaysGrow(t *testing.T) {
-	for name, size := range map[string]*int64{"single": nil, "batched": n64(2)} {
+	for name, size := range map[string]*int64{"single": nil, "batched": new(int64(2))} {
 		t.Run(name, func(t *testing.T) {
 			r, app := newRig(t), newEndpointServer(t)
-			r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, BatchSize: size, RetryAfterSeconds: n64(1000), RetryAfterMaxSeconds: n64(3000), LeaseSeconds: n64(3600)})
+			r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, BatchSize: size, RetryAfterSeconds: new(int64(1000)), RetryAfterMaxSeconds: new(int64(3000)), LeaseSeconds: new(int64(3600))})
 			id := r.publish("t", "m")
 			for i, full := range []time.Duration{1000 * time.Second, 2000 * time.Second, 3000 * time.Second, 3000 * time.Second} {
 				app.next().reply(500)

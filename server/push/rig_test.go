@@ -306,9 +306,6 @@ func (r *rig) receiveID(topic, group, id string) (proto.Delivery, errs.Code) {
 	return reply.Deliveries[0], errs.OK
 }
 
-//go:fix inline
-func n64(v int64) *int64 { return new(v) }
-
 // settled waits until no push of the dispatcher is under way: what it had to say is said.
 func (r *rig) settled() {
 	r.t.Helper()

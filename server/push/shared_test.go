@@ -14,7 +14,7 @@ import (
 // subscribe creates a subscription of group g to topic t, with further fields in JSON.
 func (r *rig) subscribe(app *testEndpointServer, deployment, fields string) {
 	r.t.Helper()
-	s := wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, DeploymentID: deployment, LeaseSeconds: n64(3600)}
+	s := wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, DeploymentID: deployment, LeaseSeconds: new(int64(3600))}
 	if err := json.Unmarshal([]byte("{"+fields+"}"), settings.Subscription(&s)); err != nil {
 		r.t.Fatal(err)
 	}

@@ -30,14 +30,14 @@ func (n missingPack) Load(ds []proto.Delivery) error {
 
 func TestUnreadableMessageKeepsItsDeliveryAndHoldsUpNoOther(t *testing.T) {
 	t.Parallel()
-	for name, batchSize := range map[string]*int64{"single": nil, "batch": n64(10)} {
+	for name, batchSize := range map[string]*int64{"single": nil, "batch": new(int64(10))} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			node := missingPack{nodetest.Start(t, 1)[0], new(atomic.Bool)}
 			r, app := newRigWith(t, node.Node, node, loopback), newEndpointServer(t)
 			r.publish("t", "unreadable", "Content-Type", "text/plain")
 			r.publish("t", "intact", "Content-Type", "text/plain")
-			r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, BatchSize: batchSize, MaxDeliveries: n64(1)})
+			r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, BatchSize: batchSize, MaxDeliveries: new(int64(1))})
 			for i, body := range []string{"intact", "unreadable"} {
 				p := app.next()
 				if !bytes.Contains(p.body, []byte(body)) {

@@ -263,8 +263,7 @@ func (p *publisher) run(ctx context.Context) {
 				key = fmt.Sprintf("%s.%d", key, attempt)
 			}
 			c, via := p.clients.get()
-			rec := history.Publish{Key: key, MessageKey: header["Tercet-Key"], Via: via,
-				Start: l.Recorder.Now()}
+			rec := history.Publish{Key: key, MessageKey: header["Tercet-Key"], Via: via, Start: l.Recorder.Now()}
 			a := c.Publish(ctx, l.Topic, Body(key, size), header)
 			rec.Outcome, rec.ID, rec.Zones = a.Outcome, a.ID, a.Zones
 			if a.Outcome != harness.OK {
@@ -342,8 +341,7 @@ type received struct {
 func (w *consumer) receive(ctx context.Context, lease, wait time.Duration) ([]received, harness.Outcome) {
 	l := w.load
 	c, via := w.clients.get()
-	rec := history.Receive{Group: w.group, Via: via,
-		Start: l.Recorder.Now()}
+	rec := history.Receive{Group: w.group, Via: via, Start: l.Recorder.Now()}
 	ds, a := c.Receive(ctx, harness.Receive{
 		Topic: l.Topic, Group: w.group, Max: 1 + w.rng.IntN(10), Visibility: lease, Wait: wait, Multipart: w.rng.IntN(2) == 0,
 	})
@@ -445,8 +443,7 @@ type settled struct {
 func (w *consumer) settle(ctx context.Context, d harness.Delivery, key string, ack bool, by time.Duration) settled {
 	l := w.load
 	c, via := w.clients.get()
-	rec := history.Settle{Group: w.group, Receipt: d.Receipt, Ack: ack, Visibility: by, Via: via,
-		Start: l.Recorder.Now()}
+	rec := history.Settle{Group: w.group, Receipt: d.Receipt, Ack: ack, Visibility: by, Via: via, Start: l.Recorder.Now()}
 	var a harness.Answer
 	if ack {
 		a = c.Ack(ctx, l.Topic, w.group, d.Receipt)

@@ -28,9 +28,9 @@ const (
 func (c *Console) findings() ([]finding.Finding, bool) {
 	status := c.node.Status()
 	var topology strings.Builder
-	topology.WriteString(fmt.Sprint(status.Leader, status.Health, status.InSync, cellsStatusOf(c.outline())))
+	fmt.Fprint(&topology, status.Leader, status.Health, status.InSync, cellsStatusOf(c.outline()))
 	for _, n := range status.Nodes {
-		topology.WriteString(fmt.Sprint(n.ID, n.Unreachable))
+		fmt.Fprint(&topology, n.ID, n.Unreachable)
 	}
 	return c.checks.latest(topology.String())
 }

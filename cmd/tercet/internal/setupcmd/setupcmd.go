@@ -55,7 +55,7 @@ func (a *app) printBundles(d *clusterdir.Dir, nodes bundle.Nodes, next string) e
 	for _, n := range nodes {
 		file := d.Path(clusterdir.BundleFile(n))
 		list = append(list, map[string]string{"node": n.ID, "host": n.Host, "file": file})
-		commands.WriteString(fmt.Sprintf("  %s < %s\n", shell.Line("ssh", n.Host, "sudo", "tercet", "setup"), shell.Word(file)))
+		fmt.Fprintf(&commands, "  %s < %s\n", shell.Line("ssh", n.Host, "sudo", "tercet", "setup"), shell.Word(file))
 	}
 	out := map[string]any{"bundles": list}
 	if d.State() == clusterdir.Restoring {

@@ -60,7 +60,7 @@ func (r *reader) rankUpcoming(dep uint64, limit int) {
 	}
 }
 
-// Peek answers QueryPeek for a keyed group. It lists messages whose leases have ended since the last entry, then the next message of each
+// Peek answers a query.Peek for a keyed group. It lists messages whose leases have ended since the last entry, then the next message of each
 // key, then further messages of keys that allow more leases. A receive may return the same messages in another order.
 func Peek(gs *group.Set, g *group.Group, dep uint64, limit int, now int64, pause Pause) ([]proto.Delivery, []uint64, error) {
 	r := newReader(gs, g, now, pause)

@@ -295,7 +295,6 @@ func (l *Polls) TakeForPublish(topic string, messages, budget int, woken []*comm
 	defer l.mu.Unlock()
 	queues := l.topics[topic]
 	for _, w := range slices.Backward(queues) { // backwards, because takeLocked may remove the queue
-
 		served := 0
 		woken = l.takeLocked(w, woken, func(o *command.Op) (v verdict) {
 			if served >= messages || len(o.Bytes) > budget {
