@@ -116,7 +116,13 @@ func TestMessagesSurviveAFailoverAndAreNotReplayed(t *testing.T) {
 
 func TestMessagesArriveOnceDuringAnUpgrade(t *testing.T) {
 	testenv.Integration(t)
-	c := harness.Start(t, harness.Options{Binary: harness.ReleasedBinary(t)})
+	for _, version := range []string{"0.11.0", "0.12.0"} {
+		t.Run(version, func(t *testing.T) { upgradeUnderMessages(t, harness.BinaryOfRelease(t, version)) })
+	}
+}
+
+func upgradeUnderMessages(t *testing.T, released string) {
+	c := harness.Start(t, harness.Options{Binary: released})
 	followers, leader := c.Followers()
 	for i, n := range []*harness.Node{followers[0], leader, followers[1]} {
 		n.Kill()

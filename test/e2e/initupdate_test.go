@@ -17,7 +17,7 @@ import (
 func TestReleasedProjects(t *testing.T) {
 	testenv.Integration(t)
 	beside(t)
-	for _, version := range []string{"0.10.0", "0.11.0"} {
+	for _, version := range []string{"0.10.0", "0.11.0", "0.12.0"} {
 		t.Run(version, func(t *testing.T) { runReleasedProjects(t, harness.BinaryOfRelease(t, version)) })
 	}
 }
@@ -60,7 +60,7 @@ func TestUpdateKnowsEveryReleasedCopy(t *testing.T) {
 	testenv.Integration(t)
 	beside(t)
 	const both = `"$RELEASED" init --push; "$RELEASED" init --worker`
-	for _, release := range []string{"0.10.0", "0.11.0"} {
+	for _, release := range []string{"0.10.0", "0.11.0", "0.12.0"} {
 		for _, fields := range []string{`"dependencies": {"express": "5"}`, `"dependencies": {"next": "16"}`, `"type": "module", "dependencies": {"express": "5"}`} {
 			for _, config := range []string{"", "{}", `{"allowImportingTsExtensions": true}`} {
 				files := map[string]string{"package.json": "{" + fields + "}"}

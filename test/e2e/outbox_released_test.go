@@ -57,7 +57,7 @@ run(outbox=lambda: psycopg.connect(os.environ["DATABASE_URL"]))`,
 func TestReleasedOutboxRows(t *testing.T) {
 	testenv.Integration(t)
 	t.Run("0.9.0", func(t *testing.T) { runOutboxRollout(t, "0.9.0", "OUTBOX_SCHEMA", "public.tercet_outbox") })
-	for _, version := range []string{"0.10.0", "0.11.0"} {
+	for _, version := range []string{"0.10.0", "0.11.0", "0.12.0"} {
 		t.Run(version, func(t *testing.T) { runOutboxRollout(t, version, "OUTBOX_MIGRATION", "tercet_queue.tercet_outbox") })
 	}
 }

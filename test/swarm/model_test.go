@@ -122,7 +122,7 @@ type model struct {
 	groups   map[string]*group
 	// flags are the settings that a gateway gives to every group.
 	flags map[string]uint64
-	// upgrading is set if the cluster began at the released feature level.
+	// upgrading is set if the cluster began at feature level 9.
 	upgrading bool
 	// dropped is set once the topic may have removed acknowledged messages.
 	dropped bool

@@ -155,7 +155,7 @@ func (w *world) newCell(i int) *cell {
 	case w.isGateway():
 		opts.Gateway, opts.Args, opts.NodeArgs = true, nil, func(string) []string { return w.upstream.flags }
 	case w.shape == "upgrade":
-		opts.Binary = harness.ReleasedBinary(w)
+		opts.Binary = harness.BinaryOfRelease(w, "0.11.0") // the last with a feature level to raise
 	case w.hasRegions() && i < shapes[w.shape].clusters-1:
 		opts.Args = append(opts.Args, "--region", "iad1")
 	case w.hasRegions():

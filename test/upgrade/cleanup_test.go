@@ -10,6 +10,7 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/wire"
@@ -42,13 +43,18 @@ func addRetries(s *session, n int) {
 	}
 }
 
-// beginCleanup lowers the limit on deliveries, so that the group drops all retries.
+// beginCleanup lowers the limit on deliveries, so that the group gives up all retries.
 func beginCleanup(s *session) { s.call("PATCH /v1/topics/retried/groups/g", `{"maxDeliveries":1}`) }
 
-// expectCleanup waits until each of the n retries has been dropped once, and the group delivers again.
+// expectCleanup waits until each of the n retries has been given up once, and the group delivers again.
 func expectCleanup(s *session, n int) {
+	lost, parked := n, 0
+	if featureLevel(s) >= feature.Level10 {
+		lost, parked = 0, n
+	}
 	harness.Until(s.t, time.Minute, "the end of the cleanup", func() error {
-		if g := decode[wire.Group](s.t, s.call("GET /v1/topics/retried/groups/g?rates=false", "")); g.Depth != 0 || int(g.Lost) != n {
+		g := decode[wire.Group](s.t, s.call("GET /v1/topics/retried/groups/g?rates=false", ""))
+		if g.Depth != 0 || int(g.Lost) != lost || g.Parked != parked {
 			return fmt.Errorf("%+v", g)
 		}
 		return nil

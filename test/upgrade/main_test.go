@@ -4,7 +4,7 @@
 // The files in testdata were written by the released binaries, through the tests named TestWrite…. To write those of
 // one release again:
 //
-//	go test -tags integration ./test/upgrade -run 'TestWrite(Tail|BackupUnderLoad)/^0.11.0$' -write
+//	go test -tags integration ./test/upgrade -run 'TestWrite(Tail|BackupUnderLoad)/^0.12.0$' -write
 //
 // TestWriteTestdata writes the other files of the latest release, TestWriteCells the cells of 0.3.0, and
 // TestWriteKilledCluster the cluster of 0.2.0.

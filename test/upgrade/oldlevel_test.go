@@ -12,9 +12,9 @@ import (
 // lastStopAll is the last release whose feature level is below feature.Oldest.
 var lastStopAll = stopAllReleases[len(stopAllReleases)-1]
 
-// startUnfinalized starts three nodes of the latest release at the feature level of lastStopAll.
+// startUnfinalized starts three nodes of lastAtLevel9 at the feature level of lastStopAll.
 func startUnfinalized(t *testing.T) *harness.Cluster {
-	c := lastStopAll.restoreCluster(t, harness.ReleasedBinary(t))
+	c := lastStopAll.restoreCluster(t, harness.BinaryOfRelease(t, lastAtLevel9.version))
 	expectLevel(t, c, lastStopAll.level)
 	return c
 }
@@ -114,5 +114,5 @@ func TestUpgradeRightAfterFinalize(t *testing.T) {
 	c.WaitInSync(c.Zones()...)
 	lead(t, c, n)
 	w.finish(c, n)
-	expectLevel(t, c, latest.level)
+	expectLevel(t, c, lastAtLevel9.level)
 }

@@ -18,11 +18,13 @@ type release struct {
 }
 
 var (
-	first    = release{"0.1.0", feature.Level2}
-	latest   = release{"0.11.0", feature.Level9}
-	releases = []release{first, {"0.2.0", feature.Level3}, {"0.3.0", feature.Level4}, {"0.4.0", feature.Level5},
+	first = release{"0.1.0", feature.Level2}
+	// lastAtLevel9 is also the last release that runs a cluster below that level.
+	lastAtLevel9 = release{"0.11.0", feature.Level9}
+	latest       = release{"0.12.0", feature.Level10}
+	releases     = []release{first, {"0.2.0", feature.Level3}, {"0.3.0", feature.Level4}, {"0.4.0", feature.Level5},
 		{"0.5.0", feature.Level6}, {"0.6.0", feature.Level7}, {"0.7.0", feature.Level8}, {"0.8.0", feature.Level8},
-		{"0.9.0", feature.Level9}, {"0.10.0", feature.Level9}, latest}
+		{"0.9.0", feature.Level9}, {"0.10.0", feature.Level9}, lastAtLevel9, latest}
 	// A cluster of stopAllReleases is stopped for its upgrade. Nodes of rollingReleases run beside this build.
 	stopAllReleases, rollingReleases = releases[:8], releases[8:]
 )

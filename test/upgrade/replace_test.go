@@ -7,25 +7,26 @@ import (
 	"tercet.dev/tercet/test/harness"
 )
 
-// TestReplaceBesideRelease replaces a node of the latest release by one of this build, and the reverse, under load.
+// TestReplaceBesideRelease replaces a node of a release by one of this build, and the reverse, under load.
 //
-//tier:processes log
+//tier:processes LATEST/log
 func TestReplaceBesideRelease(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
-	released := harness.ReleasedBinary(t)
-	t.Run("log", func(t *testing.T) { replaceBothWays(t, latest.start(t, 3), false) })
-	t.Run("snapshot", func(t *testing.T) {
-		c := latest.restoreCluster(t, released)
-		replaceBothWays(t, c, true)
-		for _, d := range latest.datasets(t) {
-			d.compare(connect(t, c.Nodes[0]))
-		}
+	forEachRelease(t, []release{lastAtLevel9, latest}, func(t *testing.T, r release) {
+		t.Run("log", func(t *testing.T) { replaceBothWays(t, r, r.start(t, 3), false) })
+		t.Run("snapshot", func(t *testing.T) {
+			c := r.restoreCluster(t, harness.BinaryOfRelease(t, r.version))
+			replaceBothWays(t, r, c, true)
+			for _, d := range r.datasets(t) {
+				d.compare(connect(t, c.Nodes[0]))
+			}
+		})
 	})
 }
 
-func replaceBothWays(t *testing.T, c *harness.Cluster, bySnapshot bool) {
-	released, current := harness.ReleasedBinary(t), harness.Binary(t)
+func replaceBothWays(t *testing.T, r release, c *harness.Cluster, bySnapshot bool) {
+	released, current := harness.BinaryOfRelease(t, r.version), harness.Binary(t)
 	w := startWriters(t, c)
 	// replace follows the manual. The new node then leads, so that it serves what it has received.
 	replace := func(n *harness.Node, binary string) {
@@ -50,5 +51,5 @@ func replaceBothWays(t *testing.T, c *harness.Cluster, bySnapshot bool) {
 	c.WaitInSync(c.Zones()...)
 	replace(c.Nodes[0], released)
 	w.finish(c, c.Nodes[0])
-	expectLevel(t, c, latest.level)
+	expectLevel(t, c, r.level)
 }

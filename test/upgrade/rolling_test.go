@@ -15,7 +15,7 @@ import (
 // TestRollingUpgrade follows the operating guide under load. The workload checks its history, and compares the state
 // hashes of old and new nodes while they run side by side.
 //
-//tier:processes LATEST
+//tier:processes (0.11.0|LATEST)
 func TestRollingUpgrade(t *testing.T) {
 	testenv.Integration(t)
 	forEachRelease(t, rollingReleases, testRollingUpgrade)
@@ -101,7 +101,9 @@ func testRollingUpgrade(t *testing.T, r release) {
 		t.Errorf("feature level %d after finalize, want %d", level, feature.Max)
 	}
 	useEveryNode("finalized")
-	expectLockedOut(t, followers[0], released)
+	if r.level < feature.Max {
+		expectLockedOut(t, followers[0], released)
+	}
 
 	load.Recorder.Mark("kill all")
 	killAll(c)

@@ -4,6 +4,7 @@ import (
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/base64"
+	"encoding/json"
 	"fmt"
 	"io"
 	"maps"
@@ -15,6 +16,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -27,6 +29,8 @@ type dataset struct {
 	Level int
 	// Holder is the receipt handle of a delivery that a message was coalesced into.
 	Holder string
+	// Cancelled is the receipt handle of a delivery that was cancelled.
+	Cancelled string
 	// Responses maps read-only requests to what the released binary returned.
 	Responses map[string]any
 	// reads are further requests to record.
@@ -146,6 +150,9 @@ func populate(s *session, name string) *dataset {
 	if d.Level >= feature.Level9 {
 		d.populateLevel9(s)
 	}
+	if d.Level >= feature.Level10 {
+		d.populateLevel10(s)
+	}
 	s.call("POST /v1/clock/advance", `{"seconds":120,"waitSeconds":0}`)
 	return d
 }
@@ -207,7 +214,8 @@ func (s *session) observe(request string) any {
 	return normalize(decode[any](s.t, encode(s.t, s.command(request))))
 }
 
-// normalize replaces long strings and collections by their hashes and removes the fields that depend on the time of the request.
+// normalize replaces long strings and collections by their hashes and removes the fields that depend on the time of the
+// request or are only in memory.
 func normalize(v any) any {
 	if r := reflect.ValueOf(v); (r.Kind() == reflect.Slice || r.Kind() == reflect.Map) && r.Len() > 200 {
 		return fmt.Sprintf("%d elements, SHA-256 %x", r.Len(), sha256.Sum256(fmt.Append(nil, v)))
@@ -225,7 +233,7 @@ func normalize(v any) any {
 		for key := range v {
 			v[key] = normalize(v[key])
 		}
-		for _, key := range []string{"idle", "inactive", "parkedAt", "lastLostAt"} {
+		for _, key := range []string{"idle", "inactive", "parkedAt", "lastLostAt", "by", "leasedAt", "leasedUntil", "nextAt"} {
 			delete(v, key)
 		}
 		if state := v["state"]; v["group"] != nil && (state == "lost" || state == "acknowledged") {
@@ -241,38 +249,60 @@ func normalize(v any) any {
 // compare fails the test unless the node still returns the recorded responses. New fields are allowed.
 func (d *dataset) compare(s *session) {
 	s.t.Helper()
-	level := featureLevel(s)
+	downtime := d.downtimeMax(s)
 	for _, request := range slices.Sorted(maps.Keys(d.Responses)) {
-		for _, difference := range differences(level, "", d.Responses[request], s.observe(request)) {
+		for _, difference := range differences(downtime, "", d.Responses[request], s.observe(request)) {
 			s.t.Errorf("%s: %s: %s", s.node.ID, request, difference)
 		}
 	}
 }
 
-// differences lists where got, from a cluster at a feature level, lacks or changes something of want.
-func differences(level int, path string, want, got any) (all []string) {
+// downtimeMax bounds how far outages may have postponed the reported expiries: by the time since the dataset's last
+// publish, and not at all below level 10.
+func (d *dataset) downtimeMax(s *session) time.Duration {
+	var last time.Time
+	for _, response := range d.Responses {
+		var list struct {
+			Messages []struct{ Timestamp time.Time }
+		}
+		if json.Unmarshal(encode(s.t, response), &list) != nil {
+			continue
+		}
+		for _, m := range list.Messages {
+			if m.Timestamp.After(last) {
+				last = m.Timestamp
+			}
+		}
+	}
+	if featureLevel(s) < feature.Level10 || last.IsZero() {
+		return 0
+	}
+	return decode[wire.Cluster](s.t, s.call("GET /v1/cluster", "")).VirtualTime.Sub(last)
+}
+
+// differences lists where got lacks or changes something of want. An expiry may be later by up to downtime.
+func differences(downtime time.Duration, path string, want, got any) (all []string) {
 	switch want := want.(type) {
 	case map[string]any:
 		if got, ok := got.(map[string]any); ok {
 			for key := range want {
-				all = append(all, differences(level, path+"."+key, want[key], got[key])...)
+				all = append(all, differences(downtime, path+"."+key, want[key], got[key])...)
 			}
 			return all
 		}
 	case []any:
 		if got, ok := got.([]any); ok && len(got) == len(want) {
 			for i := range want {
-				all = append(all, differences(level, fmt.Sprintf("%s[%d]", path, i), want[i], got[i])...)
+				all = append(all, differences(downtime, fmt.Sprintf("%s[%d]", path, i), want[i], got[i])...)
 			}
 			return all
 		}
 	default:
 		// Levels below 10 cannot tell a `park` that is off from one that is not set.
 		unset := strings.HasSuffix(path, ".park") && (want == false && got == nil || want == "no" && got == "default")
-		// From level 10, a message's expiry includes the time for which the cluster was down.
 		was, _ := time.Parse(time.RFC3339, fmt.Sprint(want))
 		is, _ := time.Parse(time.RFC3339, fmt.Sprint(got))
-		postponed := level >= feature.Level10 && strings.HasSuffix(path, ".expiresAt") && is.After(was) && is.After(time.Now())
+		postponed := strings.HasSuffix(path, ".expiresAt") && is.After(was) && is.Sub(was) <= downtime && is.After(time.Now())
 		if want == got || unset || postponed {
 			return nil
 		}
@@ -328,6 +358,9 @@ func use(s *session, datasets ...*dataset) {
 		if d.Level >= feature.Level9 {
 			d.useLevel9(s)
 		}
+		if d.Level >= feature.Level10 {
+			d.useLevel10(s)
+		}
 	}
 	s.call("POST /v1/clock/advance", `{"seconds":7200,"waitSeconds":0}`)
 	for _, d := range datasets {
@@ -351,6 +384,9 @@ func use(s *session, datasets ...*dataset) {
 		}
 		if d.Level >= feature.Level9 {
 			d.useLevel9Later(s)
+		}
+		if d.Level >= feature.Level10 {
+			d.useLevel10Later(s)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package upgrade
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
@@ -11,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"tercet.dev/tercet/test/harness"
 )
@@ -219,6 +221,13 @@ var (
 
 // addMetrics adds the series that a node exports, with their label names.
 func (s surface) addMetrics(node *session) {
+	harness.Until(node.t, time.Minute, "a metric that needs recent syncs", func() error {
+		node.command("SET synced 1")
+		if !bytes.Contains(node.call("GET /metrics", ""), []byte("\ntercet_zone_write_seconds{")) {
+			return errors.New("not in /metrics")
+		}
+		return nil
+	})
 	for _, path := range []string{"/metrics", "/metrics/topics?match=*"} {
 		for _, m := range series.FindAllStringSubmatch(string(node.call("GET "+path, "")), -1) {
 			s.add("metric " + m[1])

@@ -110,6 +110,8 @@ func whyAbsent(r release, kind proto.Kind) string {
 		return "it begins the log, so it precedes the checkpoint"
 	case proto.CmdScript:
 		return "the leader runs it, and logs only its effects"
+	case proto.CmdShed:
+		return "it needs a full disk; the logs of TestReleasedLimitsReplay in package engine have it"
 	case proto.CmdLevel:
 		if r == first {
 			return "no release wrote a lower level"

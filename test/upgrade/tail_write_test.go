@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -14,6 +15,7 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/testing/resptest"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
 	"tercet.dev/tercet/wal"
@@ -160,6 +162,44 @@ func (w *tailWriter) rareCommands(r release) {
 	if r.level >= feature.Level9 {
 		(&dataset{Name: "rare"}).populateLevel9(w.session)
 	}
+	if r.level >= feature.Level10 {
+		(&dataset{Name: "rare"}).populateLevel10(w.session)
+		w.moveConnection()
+	}
+}
+
+// moveConnection writes through a connector, before and after an outage that interrupts a blocking command.
+func (w *tailWriter) moveConnection() {
+	dir, address := w.t.TempDir(), harness.FreeAddr(w.t)
+	connector := harness.StartProcess(w.t, filepath.Join(dir, "log"), dir, nil,
+		w.node.Binary, "connect", "--nodes", "redis://"+w.node.Valkey, "--listen", address)
+	defer connector.Kill()
+	harness.Until(w.t, time.Minute, "the connector", func() error {
+		conn, err := net.Dial("tcp", address)
+		if err == nil {
+			conn.Close()
+		}
+		return err
+	})
+	conn := resptest.Dial(w.t, address)
+	run := func() {
+		direct := w.load.resp
+		w.load.resp = conn
+		w.load.run(100)
+		w.load.resp = direct
+	}
+	run()
+	if err := conn.Send(resptest.Encode("BLPOP", "awaited", "0")); err != nil {
+		w.t.Fatal(err)
+	}
+	w.node.Kill()
+	w.node.StartWith()
+	w.connect(w.t, 6)
+	w.load.send("RPUSH awaited element")
+	if reply, err := resptest.ReadRaw(conn.In); !strings.Contains(reply, "element") {
+		w.t.Fatalf("the pop gives %q, %v", reply, err)
+	}
+	run()
 }
 
 // upload sends a message and values that exceed a log entry, and gives up another message halfway.

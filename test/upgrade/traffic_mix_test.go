@@ -54,6 +54,8 @@ var settlements = []string{
 	"PATCH " + consumer + `$lease (||Tercet-Reject=1) ` +
 		`{"release":true,"visibilityTimeoutSeconds":(0|0|20|7200),"reason":"r$n"}`,
 	"PATCH " + consumer + `$lease Vqs-Experimental-Handoff=1 {"visibilityTimeoutSeconds":0}`,
+	"PATCH " + consumer + `$lease Tercet-Snooze=1 {"release":true,"visibilityTimeoutSeconds":(0|20|7200)}`,
+	"POST " + groupPath + "/messages/$message/(cancel|retry)",
 	"(XACK $topic $group $entry $entry|XACKDEL $topic $group (KEEPREF|DELREF|ACKED) IDS 1 $entry)",
 	"XNACK $topic $group (SILENT|FAIL|FATAL) IDS 2 $entry $entry (||FORCE)",
 }
@@ -65,7 +67,7 @@ var configurations = []string{
 		`(|,"parkedRetentionSeconds":7200)}}`,
 	"PUT " + groupPath + ` {"settings":` +
 		`{("ordered":true|"fair":true,"keyConcurrency":2|"maxConcurrency":3|"pendingSeconds":30)}}`,
-	"PATCH " + groupPath + ` {("maxDeliveries":(0|1|3)|"park":true|"initialDelaySeconds":(0|20)|"deadLetterTopic":"notices")}`,
+	"PATCH " + groupPath + ` {("maxDeliveries":(0|1|3)|"park":(true|false|null)|"initialDelaySeconds":(0|20)|"deadLetterTopic":"notices")}`,
 	"PATCH " + groupPath + ` {("rate":"2/m"|"keyRate":"1/m"|"deploymentId":"blue"|"excludeDeployments":["green"])}`,
 	"POST " + groupPath + `/seek {"at":("beginning"|"end"|"message","id":"$message")}`,
 	"POST " + groupPath + `/parked/(redrive|redrive|drop) {"all":true}`,

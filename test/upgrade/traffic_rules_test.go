@@ -6,11 +6,12 @@ import (
 )
 
 const (
-	receiveOne = "POST " + consumer + "g Vqs-Visibility-Timeout-Seconds=3600"
-	failLease  = "PATCH " + consumer + `$lease {"release":true,"visibilityTimeoutSeconds":0}`
-	addFive    = "XADD $topic 1-1 f v; XADD $topic 2-1 f v; XADD $topic 3-1 f v; XADD $topic 4-1 f v; XADD $topic 5-1 f v"
-	readAll    = "XGROUP CREATE $topic g 0; XREADGROUP GROUP g alice STREAMS $topic >"
-	waitShort  = `POST /v1/clock/advance {"seconds":61,"waitSeconds":0}`
+	receiveOne   = "POST " + consumer + "g Vqs-Visibility-Timeout-Seconds=3600"
+	receiveShort = "POST " + consumer + "g Vqs-Visibility-Timeout-Seconds=30"
+	failLease    = "PATCH " + consumer + `$lease {"release":true,"visibilityTimeoutSeconds":0}`
+	addFive      = "XADD $topic 1-1 f v; XADD $topic 2-1 f v; XADD $topic 3-1 f v; XADD $topic 4-1 f v; XADD $topic 5-1 f v"
+	readAll      = "XGROUP CREATE $topic g 0; XREADGROUP GROUP g alice STREAMS $topic >"
+	waitShort    = `POST /v1/clock/advance {"seconds":61,"waitSeconds":0}`
 )
 
 // changedRules are sequences whose outcome differs between feature levels, and which random requests rarely form. Each has
@@ -53,6 +54,16 @@ var changedRules = map[string][]string{
 		addFive, readAll, "XNACK $topic g FAIL IDS 2 4-1 2-1", "XREADGROUP GROUP g bob COUNT 1 NOACK STREAMS $topic >",
 		"XREADGROUP GROUP g bob COUNT 2 CLAIM 0 STREAMS $topic >", "XNACK $topic g FATAL IDS 1 5-1",
 	},
+	"unread": { // a default retention, in a group without settings
+		"PUT " + topicPath + ` {"retentionDefaultSeconds":60}`, "PUT " + groupPath + " {}", publishTo + "m",
+		publishTo + "Vqs-Delay-Seconds=20 m", waitShort, "POST " + groupPath + `/parked/redrive {"all":true}`, receiveOne,
+	},
+	"groupless": {publishTo + "Vqs-Retention-Seconds=60 m", waitShort, publishTo + "m", "SET $topic v"},
+	"cancelled": {
+		publishTo + "m", receiveOne, "POST " + groupPath + "/messages/$message/cancel",
+		"PATCH " + consumer + `$lease {"visibilityTimeoutSeconds":30}`, failLease, receiveOne,
+	},
+	"alone":    {publishTo + "m", receiveShort, waitShort, receiveShort, waitShort, receiveOne, failLease, receiveOne},
 	"notified": {"MULTI; XADD $topic * f v; PUBLISH channel m; EXEC"},
 	"repeated": {"XADD $topic IDMP p 1 * f v", "XDEL $topic $entry", "XADD $topic IDMP p 1 * f v"},
 	"watched": {

@@ -192,7 +192,7 @@ func TestClusterOfAReleaseIsRestoredInPlace(t *testing.T) {
 // The release writes the bundles of a restore, and its first host is interrupted. The second host keeps the release's files.
 func TestRestoreOfAReleaseContinues(t *testing.T) {
 	t.Parallel()
-	for _, version := range []string{"0.10.0", "0.11.0"} {
+	for _, version := range []string{"0.10.0", "0.11.0", "0.12.0"} {
 		t.Run(version, func(t *testing.T) { continueRestore(t, version) })
 	}
 }

@@ -9,7 +9,7 @@ import (
 )
 
 func TestReleasedSetupKeepsWorking(t *testing.T) {
-	for _, version := range []string{"0.9.0", "0.10.0", "0.11.0"} {
+	for _, version := range []string{"0.9.0", "0.10.0", "0.11.0", "0.12.0"} {
 		t.Run(version, func(t *testing.T) { upgradeSetup(t, version) })
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 // TestUpgradePage upgrades a release's cluster as the manual says, beside a ledger, with a way back before and after finalizing.
 func TestUpgradePage(t *testing.T) {
-	for _, version := range []string{"0.9.0", "0.10.0", "0.11.0"} {
+	for _, version := range []string{"0.9.0", "0.10.0", "0.11.0", "0.12.0"} {
 		t.Run(version, func(t *testing.T) {
 			onSiteOfRelease(t, version, func(s *site) { s.followUpgradePage(version) })
 		})
