@@ -56,6 +56,9 @@ func (s *State) AppendRow(b []byte) []byte {
 	return s.AppendReplicated(b)
 }
 
+// Rules returns those of the feature level.
+func (s *State) Rules() *feature.Rules { return feature.RulesOf(s.Level) }
+
 // AppendReplicated appends the state without its index and term. Equal replicas may differ in those, because an empty entry changes nothing else.
 func (s *State) AppendReplicated(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(s.Stamp.Cluster))
