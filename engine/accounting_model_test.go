@@ -203,7 +203,7 @@ func (m *accountModel) delivered(g *accountGroup, ds []proto.Delivery, visibilit
 }
 
 func (m *accountModel) stateOf(g *accountGroup, x *accountMessage) proto.MessageState {
-	state, _ := group.Of(m.a.e.shard.Topics.ByName["t"]).ByName[g.name].StateOf(x.off, proto.Deployment(x.dep), m.a.now.Cluster)
+	state, _ := group.Of(m.a.e.shard.Topics.ByName["t"]).ByName[g.name].At(m.a.now.Cluster).StateOf(x.off, proto.Deployment(x.dep))
 	return state
 }
 
@@ -449,7 +449,7 @@ func (m *accountModel) step() {
 			m.b.open()
 		}
 	case op < 34:
-		group.Of(m.b.e.shard.Topics.ByName["t"]).ByName[g.name].DropIndexes()
+		group.Of(m.b.e.shard.Topics.ByName["t"]).ByName[g.name].Keys.DropIndexes()
 	case op < 39:
 		m.changeJob(g, x)
 	case g.name == "valkey":

@@ -141,7 +141,7 @@ func (e *Engine) DeliveryLimit(receive []byte, groups []proto.GroupRef) (limit u
 	for _, ref := range groups {
 		if t := e.shard.Topics.ByName[ref.Topic]; t != nil {
 			if g := group.Of(t).ByName[ref.Group]; g != nil {
-				limit = settings.Strictest(limit, uint64(g.FewestDeliveries()))
+				limit = settings.Strictest(limit, uint64(g.Policies.FewestDeliveries()))
 			}
 		}
 	}

@@ -26,7 +26,7 @@ func (l *testLog) rowsRead(action func()) int64 {
 }
 
 func (l *testLog) finishCleanup() {
-	for l.backlogGroup().CleaningUp() {
+	for l.backlogGroup().Cleanup.Active() {
 		l.apply(&proto.Tick{})
 	}
 }
@@ -98,7 +98,7 @@ func TestEarlyAcknowledgementsAreNotRead(t *testing.T) {
 			t.Errorf("%s read %d of %d chunks", name, reads, n/16)
 		}
 		l.finishCleanup()
-		want(t, "early acknowledgements after "+name, l.backlogGroup().AckedAhead(), 0)
+		want(t, "early acknowledgements after "+name, l.backlogGroup().Unacked.Finished(), 0)
 	}
 }
 
@@ -110,13 +110,13 @@ func TestLargeGroupIsFoldedByTicks(t *testing.T) {
 	l.pass(2 * time.Minute)
 	g := l.backlogGroup()
 	for at, ok := l.e.NextTick(); ok && at <= l.now.Cluster; at, ok = l.e.NextTick() {
-		before := g.DeadLetters()
+		before := g.Unacked.DeadLetters()
 		l.apply(&proto.Tick{})
-		if folded := g.DeadLetters() - before; folded == 0 || folded > 10_000 {
+		if folded := g.Unacked.DeadLetters() - before; folded == 0 || folded > 10_000 {
 			t.Fatalf("a tick folded %d retries", folded)
 		}
 	}
-	want(t, "retries left for the next command to fold", g.Unacked(), 0)
+	want(t, "retries left for the next command to fold", g.Unacked.Held(), 0)
 }
 
 func TestReceiveDropsABoundedNumberOfTrimmedRetries(t *testing.T) {
@@ -131,7 +131,7 @@ func TestReceiveDropsABoundedNumberOfTrimmedRetries(t *testing.T) {
 			for _, left := range []int{left, 0} {
 				r := l.do(&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute})
 				want(t, "is to be repeated", r.Next != 0, left > 0)
-				want(t, fmt.Sprint("retries at level ", level), l.backlogGroup().Unacked(), left)
+				want(t, fmt.Sprint("retries at level ", level), l.backlogGroup().Unacked.Held(), left)
 			}
 		}
 	}
@@ -151,7 +151,7 @@ func TestNewKeyRateSortsBucketsInSteps(t *testing.T) {
 	if m.most.Visits > n {
 		t.Errorf("the change took %+v", m.most)
 	}
-	want(t, "refill time while sorting", l.backlogGroup().Rates(l.now.Cluster).KeysFullIn, int64(5000))
+	want(t, "refill time while sorting", l.backlogGroup().Rates.Describe(l.now.Cluster).KeysFullIn, int64(5000))
 	l.checkpoint()
 	l.pass(time.Second)
 	for range 5 {
@@ -164,7 +164,7 @@ func TestNewKeyRateSortsBucketsInSteps(t *testing.T) {
 	for at, ok := l.e.NextTick(); ok && at <= l.now.Cluster; at, ok = l.e.NextTick() {
 		l.apply(&proto.Tick{})
 	}
-	want(t, "refill time", l.backlogGroup().Rates(l.now.Cluster).KeysFullIn, int64(0))
+	want(t, "refill time", l.backlogGroup().Rates.Describe(l.now.Cluster).KeysFullIn, int64(0))
 }
 
 // A follower gets only the log, so the steps must be in it.
@@ -222,8 +222,8 @@ func TestRemovingRetriesReadsFewChunks(t *testing.T) {
 			t.Errorf("%s read %d of %d chunks, and took %+v", name, reads, n/16, m.most)
 		}
 		l.finishCleanup()
-		state, _ := l.backlogGroup().Outcome(n/2, l.now.Cluster)
-		want(t, "retries and recorded loss after "+name, fmt.Sprint(l.backlogGroup().Unacked(), state == proto.StateLost),
+		state, _ := l.backlogGroup().Losses.Outcome(n/2, l.now.Cluster)
+		want(t, "retries and recorded loss after "+name, fmt.Sprint(l.backlogGroup().Unacked.Held(), state == proto.StateLost),
 			fmt.Sprint(0, name == "seek forwards"))
 	}
 }

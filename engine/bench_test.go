@@ -494,8 +494,8 @@ func BenchmarkCheckpoint(b *testing.B) {
 
 // markChanged makes the next checkpoint write each chunk of a group whose messages are all leased.
 func markChanged(g *group.Group) {
-	for _, c := range g.Chunks {
-		l := g.Find(c.Base)
-		g.Extend(c.Base, l, l.Deadline())
+	for c := range g.Unacked.Chunks() {
+		l := g.Unacked.Find(c.Base())
+		g.Leases.Extend(c.Base(), l, l.Deadline())
 	}
 }

@@ -64,12 +64,12 @@ func TestCommandsFinishTheCleanupsOfTheRelease(t *testing.T) {
 			}
 			l.do(change)
 			l.pass(2 * time.Minute)
-			want(t, "cleaning up", l.backlogGroup().CleaningUp(), true)
+			want(t, "cleaning up", l.backlogGroup().Cleanup.Active(), true)
 			c := commandsOnAGroup(ids, messages[0])[i]
 			result := l.do(c)
 			_, hash := l.e.StateHash()
 			got = append(got, fmt.Sprintf("seek=%t %T finished=%t result=%08x state=%016x", change.Seek, c,
-				!l.backlogGroup().CleaningUp(), crc32.ChecksumIEEE(proto.AppendResult(nil, &result)), hash))
+				!l.backlogGroup().Cleanup.Active(), crc32.ChecksumIEEE(proto.AppendResult(nil, &result)), hash))
 		}
 	}
 	const file = "testdata/cleanups.txt"

@@ -121,7 +121,7 @@ func TestCleanupHasTheOutcomeOfOneStep(t *testing.T) {
 // mostReadsOf applies a command and its cleanup, with receives and a restart in between, and returns the most reads of an entry.
 func (l backlogLog) mostReadsOf(c proto.Command) int64 {
 	most := l.rowsRead(func() { l.do(c) })
-	for step := 0; l.backlogGroup().CleaningUp(); step++ {
+	for step := 0; l.backlogGroup().Cleanup.Active(); step++ {
 		at, ok := l.e.NextTick()
 		want(l.t, "a tick is due", ok && at <= l.now.Cluster, true)
 		most = max(most, l.rowsRead(func() {
@@ -146,7 +146,7 @@ func (l backlogLog) outcome() string {
 	for _, d := range ds {
 		offsets, counts = offsets+d.Receipt.Offset, counts+uint64(d.Count)
 	}
-	return fmt.Sprint(len(ds), offsets, counts, l.backlogGroup().DeadLetters(), l.lost())
+	return fmt.Sprint(len(ds), offsets, counts, l.backlogGroup().Unacked.DeadLetters(), l.lost())
 }
 
 func TestCommandThatCannotWaitFinishesTheCleanup(t *testing.T) {
@@ -154,10 +154,10 @@ func TestCommandThatCannotWaitFinishesTheCleanup(t *testing.T) {
 	scatter(l)
 	l.do(&proto.GroupSet{Topic: "t", Group: "g", Seek: true})
 	read := &proto.StreamReadGroup{Group: "g", Consumer: "c", Streams: []proto.StreamPosition{{Key: "t", New: true}}, Park: true}
-	want(t, "a blocking read waits", l.do(read).Parked && l.backlogGroup().CleaningUp(), true)
+	want(t, "a blocking read waits", l.do(read).Parked && l.backlogGroup().Cleanup.Active(), true)
 	read.Park, read.Count = false, 10
 	want(t, "entries", len(l.do(read).Stream.Reads[0].Entries), 10)
-	want(t, "pending entries", l.backlogGroup().Unacked(), 10)
+	want(t, "pending entries", l.backlogGroup().Unacked.Held(), 10)
 }
 
 // openExpiringRetries returns 70,000 retries that become dead letters in a minute.
@@ -174,7 +174,7 @@ func TestQueryFirstFoldsAnOverdueGroup(t *testing.T) {
 	l.pass(2 * time.Minute)
 	l.apply(&proto.Tick{})
 	want(t, "dead letters", l.info().Parked, 70_000)
-	if left := l.backlogGroup().Unacked(); left > 25_000 {
+	if left := l.backlogGroup().Unacked.Held(); left > 25_000 {
 		t.Errorf("the query had to read %d retries in one step", left)
 	}
 }
@@ -195,18 +195,18 @@ func TestRetriesThatExpireTogetherAreFoldedInSteps(t *testing.T) {
 	l.pass(2 * time.Minute)
 	want(t, "a publish waits", waits(&proto.Publish{Topic: "t", Messages: messages(time.Hour, "x")}), false)
 	for more := true; more; {
-		before, next := g.DeadLetters(), proto.Command(receive)
+		before, next := g.Unacked.DeadLetters(), proto.Command(receive)
 		more = waits(receive)
 		if more {
 			next = &proto.Tick{}
 		}
 		l.apply(next)
 		l.e.NextDue("t", "g")
-		if folded := g.DeadLetters() - before; folded > 35_000 {
+		if folded := g.Unacked.DeadLetters() - before; folded > 35_000 {
 			t.Fatalf("an entry folded %d retries", folded)
 		}
 	}
-	want(t, "dead letters", g.DeadLetters(), 70_000)
+	want(t, "dead letters", g.Unacked.DeadLetters(), 70_000)
 }
 
 // beginReplay seeks to the beginning, and leaves the cleanup unfinished after some steps.
@@ -215,7 +215,7 @@ func (l backlogLog) beginReplay(steps int) {
 	for range steps {
 		l.apply(&proto.Tick{})
 	}
-	want(l.t, "cleaning up", l.backlogGroup().CleaningUp(), true)
+	want(l.t, "cleaning up", l.backlogGroup().Cleanup.Active(), true)
 }
 
 func TestCleanupCountsTheLossOfReopenedMessages(t *testing.T) {
@@ -276,7 +276,7 @@ func TestCleanupHoldsOnlyTheMessagesThatItReopens(t *testing.T) {
 	l.do(&proto.GroupSet{Topic: "t", Group: "g", Seek: true, Start: proto.Start{Kind: proto.StartID, ID: ds[100].Stream}})
 	acknowledge(ds[200])
 	r := l.do(&proto.StreamDelete{Key: "t", IDs: []proto.StreamID{ds[0].Stream, ds[1].Stream, ds[200].Stream}, Refs: proto.Acked})
-	want(t, "cleaning up", l.backlogGroup().CleaningUp(), true)
+	want(t, "cleaning up", l.backlogGroup().Cleanup.Active(), true)
 	want(t, "deleted", r.Count, 1)
 }
 
@@ -286,7 +286,7 @@ func TestCleanupContinuesAfterUnchangedSettings(t *testing.T) {
 	scatter(l)
 	l.do(&proto.GroupSet{Topic: "t", Group: "g", Seek: true, Settings: &s})
 	l.do(&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &s})
-	want(t, "cleaning up", l.backlogGroup().CleaningUp(), true)
+	want(t, "cleaning up", l.backlogGroup().Cleanup.Active(), true)
 }
 
 func TestCleanupAmongRemovedMessagesTakesSteps(t *testing.T) {

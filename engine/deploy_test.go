@@ -73,8 +73,8 @@ func TestDeploymentsForgotten(t *testing.T) {
 		}
 		l.pass(10 * time.Second)
 	}
-	if g := group.Of(l.e.shard.Topics.ByName["t"]).ByName["g"]; len(g.Parts) > 80 || g.Tracked() > 10 || g.Ahead() != 0 {
-		t.Errorf("%d cursors, %d entries, %d ahead", len(g.Parts), g.Tracked(), g.Ahead())
+	if g := group.Of(l.e.shard.Topics.ByName["t"]).ByName["g"]; len(g.Cursors.Deployments()) > 80 || g.Unacked.Len() > 10 || g.Unacked.Ahead() != 0 {
+		t.Errorf("%d cursors, %d entries, %d ahead", len(g.Cursors.Deployments()), g.Unacked.Len(), g.Unacked.Ahead())
 	}
 }
 
@@ -91,8 +91,8 @@ func TestDeploymentAcknowledged(t *testing.T) {
 		}
 		l.apply(c)
 	}
-	if g := group.Of(l.e.shard.Topics.ByName["t"]).ByName["g"]; g.Tracked() != 0 || g.Acked() != 100 {
-		t.Errorf("%d entries are left of %d acknowledged", g.Tracked(), g.Acked())
+	if g := group.Of(l.e.shard.Topics.ByName["t"]).ByName["g"]; g.Unacked.Len() != 0 || g.Leases.Acked() != 100 {
+		t.Errorf("%d entries are left of %d acknowledged", g.Unacked.Len(), g.Leases.Acked())
 	}
 	if r := l.apply(&proto.Receive{Topic: "t", Group: "g", Max: 10, Visibility: time.Hour})[0]; len(r.Deliveries) != 0 {
 		t.Errorf("without a deployment it came again: %+v", r.Deliveries)
@@ -308,7 +308,7 @@ func TestWaitsAreForgotten(t *testing.T) {
 	for i := range 50 {
 		park(fmt.Sprint("dpl", i))
 	}
-	if n := len(group.Of(l.e.shard.Topics.ByName["t"]).ByName["g"].Waits); n > group.WaitsKept+1 {
+	if n := len(group.Of(l.e.shard.Topics.ByName["t"]).ByName["g"].Polls.Waits); n > group.WaitsKept+1 {
 		t.Errorf("%d deployments are looked for", n)
 	}
 	waits[proto.GroupRef{Topic: "t", Group: "g", Deployment: "dpl49"}] = true

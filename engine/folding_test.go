@@ -127,7 +127,7 @@ func foldingRun(t *testing.T, seed uint64, paged bool) bool {
 			if r.IntN(3) == 0 {
 				s.ExcludeDeployments = []string{"x"}
 			}
-			if settings.Parks(l.e.Level(), s.Park) && l.e.Level() >= feature.Level9 && r.IntN(4) > 0 {
+			if settings.Parks(feature.RulesOf(l.e.Level()), s.Park) && l.e.Level() >= feature.Level9 && r.IntN(4) > 0 {
 				*s = announcing(*s)
 			}
 			return &proto.GroupSet{Topic: topic, Group: group, Create: true, Seek: r.IntN(4) == 0, Start: proto.Start{Kind: proto.StartKind(r.IntN(2))}, Settings: s}

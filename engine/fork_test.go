@@ -423,9 +423,9 @@ func TestForkBesideFolding(t *testing.T) {
 	speculate(s.Speculation, &proto.StreamAck{Key: "s", Group: "g", IDs: []proto.StreamID{sid(first.Ms, 11)}})
 	l.pass(time.Second)
 	l.apply(&proto.Tick{})
-	want(t, "the source's entries", group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"].Tracked(), 4)
+	want(t, "the source's entries", group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"].Unacked.Len(), 4)
 	want(t, "pending entries", pending(), 3)
-	want(t, "the copy's entries", group.Of(speculation.ForkedTopic(s.Speculation, "s")).ByName["g"].Tracked(), 3)
+	want(t, "the copy's entries", group.Of(speculation.ForkedTopic(s.Speculation, "s")).ByName["g"].Unacked.Len(), 3)
 	want(t, "code", l.apply(commitOfScript(t, s))[0].Code, errs.OK)
 }
 

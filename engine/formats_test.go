@@ -37,12 +37,14 @@ import (
 // protoVectors is the file with the encodings of commands, results, queries and answers.
 const protoVectors = "proto/testdata/golden.txt"
 
+func noGroups() *group.Set { return group.NewSet(&topic.Set{Store: new(store.Store)}, nil) }
+
 // storedVectors returns the encodings that the engine writes to disk.
 func storedVectors(t testing.TB) map[string][]byte {
 	out := map[string][]byte{}
-	accounted := group.New(nil, "g", 1)
-	*proto.LossCounts(&accounted.Lost) = [10]uint64{1, 2, 3, 4, 5, 6, 7, 8}
-	accounted.Ledger = ledger.Ledger{Low: 2, Credits: []ledger.Credit{{From: 4, To: 9, N: 3}}}
+	accounted := noGroups().New(nil, "g", 1)
+	*proto.LossCounts(&accounted.Losses.Counts) = [10]uint64{1, 2, 3, 4, 5, 6, 7, 8}
+	accounted.Losses.Ledger = ledger.Ledger{Low: 2, Credits: []ledger.Credit{{From: 4, To: 9, N: 3}}}
 	accounted.Override = group.OverrideState{Layers: &proto.SettingsLayers{Own: proto.GroupSettings{Park: settings.On}, Override: proto.GroupSettings{MaxDeliveries: 3}}, Revision: 10, Merged: true}
 	out["row group level 4"] = accounted.AppendRow(nil)
 
@@ -183,12 +185,12 @@ func TestClaimedLengths(t *testing.T) {
 		"entry":   func(b []byte) error { _, err := proto.InspectEntry(b); return err },
 		"block":   func(b []byte) error { _, err := block.Parse(1, 1, b); return err },
 		"chunk": func(b []byte) error {
-			_, err := group.ParseChunk(group.New(topic.New("t", 1), "g", 1), 0, b)
+			_, err := noGroups().New(topic.New("t", 1), "g", 1).Unacked.ParseChunk(0, b)
 			return err
 		},
 		"session": func(b []byte) error { _, err := session.Parse(1, b); return err },
 		"topic":   func(b []byte) error { _, err := topic.Parse(1, b); return err },
-		"group":   func(b []byte) error { _, err := group.Parse(topic.New("t", 1), 1, b); return err },
+		"group":   func(b []byte) error { _, err := noGroups().Parse(topic.New("t", 1), 1, b); return err },
 		"state":   func(b []byte) error { _, err := store.ParseState(b); return err },
 		"floor":   func(b []byte) error { _, err := topic.ParseFloor(b); return err },
 	}
@@ -231,10 +233,10 @@ func FuzzRows(f *testing.F) {
 				}
 			}
 		}
-		g := group.New(topic.New("t", 1), "g", 2)
-		if x, err := group.ParseChunk(g, 3, b); err == nil {
-			row := x.AppendRow(nil, g, -1<<63)
-			if again, err := group.ParseChunk(g, 3, row); row != nil && (err != nil || !reflect.DeepEqual(again, x)) {
+		g := noGroups().New(topic.New("t", 1), "g", 2)
+		if x, err := g.Unacked.ParseChunk(3, b); err == nil {
+			row := x.AppendRow(nil, -1<<63)
+			if again, err := g.Unacked.ParseChunk(3, row); row != nil && (err != nil || !reflect.DeepEqual(again, x)) {
 				t.Fatalf("chunk %+v came back as %+v: %v", x, again, err)
 			}
 		}
@@ -261,7 +263,7 @@ func FuzzRows(f *testing.F) {
 		_ = idempotency.ParseKeys(b, dedup.Bucket{Class: 9, Epoch: 99}, func(*dedup.Entry) bool { return true })
 		_, _ = document.Parse(b)
 		_, _ = topic.Parse(1, b)
-		_, _ = group.Parse(topic.New("t", 1), 1, b)
+		_, _ = noGroups().Parse(topic.New("t", 1), 1, b)
 		_, _ = topic.ParseFloor(b)
 	})
 }

@@ -237,9 +237,9 @@ func TestAnEntryMovesTheLookAheadByOneBudget(t *testing.T) {
 		l.apply(p)
 		g, receive := group.Of(l.e.shard.Topics.ByName["t"]).ByName["g"], &proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute}
 		l.apply(&proto.GroupSet{Topic: "t", Group: "g", Settings: &proto.GroupSettings{Ordered: true}}, receive, receive)
-		first := g.LookAheadEnd()
+		first := g.Keys.LookAheadEnd()
 		l.apply(receive, receive)
-		want(t, fmt.Sprint("level ", level), fmt.Sprint([]uint64{first, g.LookAheadEnd()}), expected)
+		want(t, fmt.Sprint("level ", level), fmt.Sprint([]uint64{first, g.Keys.LookAheadEnd()}), expected)
 	}
 }
 

@@ -14,7 +14,7 @@ func TestKeyCountIncludesUnindexedMessages(t *testing.T) {
 			l.publishKeys(keys, "")
 		}
 		l.do(&proto.GroupSet{Topic: "t", Group: "g", Settings: &proto.GroupSettings{Ordered: true}})
-		want(t, "some messages are not indexed", l.backlogGroup().LookAheadEnd() < 45_000, true)
+		want(t, "some messages are not indexed", l.backlogGroup().Keys.LookAheadEnd() < 45_000, true)
 		a, err := l.e.Query(proto.Query{Kind: proto.QueryGroupKeys, Topic: "t", Group: "g", Max: 20})
 		if got := int(a.Next); err != nil || got < keys*95/100 || got > keys*105/100 {
 			t.Errorf("estimated %d of %d keys: %v", got, keys, err)

@@ -12,6 +12,7 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/internal/groups/life"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
@@ -37,8 +38,8 @@ func describeKeyed(e *Engine) (text string) {
 		if g == nil {
 			continue
 		}
-		text += fmt.Sprintf("%s %+v\n next %d horizon %d end %d\n", g.Topic.Name, g.Settings, g.Next(), g.LookAheadEnd(), g.Topic.Next())
-		g.Each(func(off uint64, l *group.Lease) {
+		text += fmt.Sprintf("%s %+v\n next %d horizon %d end %d\n", g.Topic.Name, g.Settings, g.Cursors.Next(), g.Keys.LookAheadEnd(), g.Topic.Next())
+		g.Unacked.Each(func(off uint64, l *life.Message) {
 			text += fmt.Sprintf(" %d:%d/%d/%d", off, l.Kind(), l.Count(), l.Claims())
 		})
 		text += "\n"
@@ -389,7 +390,7 @@ func TestKeyedReplicasAgree(t *testing.T) {
 			case op < 86:
 				for _, g := range b.e.shard.Groups.All {
 					if g != nil {
-						g.DropIndexes()
+						g.Keys.DropIndexes()
 					}
 				}
 			case op < 89:

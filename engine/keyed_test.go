@@ -7,10 +7,10 @@ import (
 	"strings"
 	"testing"
 	"time"
-	"unsafe"
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/internal/groups/life"
 	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
@@ -217,7 +217,7 @@ func TestConcurrencyKeyCoalesces(t *testing.T) {
 func TestHandoffIsNotAFailure(t *testing.T) {
 	l := openBacklog(t, proto.KeyLevel, Options{}, proto.GroupSettings{MaxDeliveries: 2})
 	l.send(proto.HeaderKey, "")
-	for i := range 2 * group.BackoffFrom {
+	for i := range 2 * life.BackoffFrom {
 		ds, _ := l.take(1)
 		if len(ds) != 1 || int(ds[0].Count) != i+1 || int(ds[0].Handoffs) != i {
 			t.Fatalf("after %d handoffs: %+v", i, ds)
@@ -226,16 +226,16 @@ func TestHandoffIsNotAFailure(t *testing.T) {
 	}
 	l.restart()
 	ds, _ := l.take(1)
-	if r, err := proto.DecodeResult(proto.AppendResult(nil, &proto.Result{Deliveries: ds})); err != nil || r.Deliveries[0].Handoffs != 2*group.BackoffFrom {
+	if r, err := proto.DecodeResult(proto.AppendResult(nil, &proto.Result{Deliveries: ds})); err != nil || r.Deliveries[0].Handoffs != 2*life.BackoffFrom {
 		t.Errorf("decoded: %+v, %v", r, err)
 	}
 	l.settle(proto.Settle{Op: proto.Release}, ds...)
 	ds, got := l.take(1)
 	want(t, "the second attempt, without backoff", got, "0")
 	g := group.Of(l.e.shard.Topics.ByName["t"]).ByName["g"]
-	for lease := g.Find(0); lease.Handoffs() < limits.HandoffsMax; ds[0].Receipt.Epoch = lease.Epoch() {
-		g.HandOff(0, lease, l.now.Cluster)
-		g.StartLease(0, lease, l.now.Cluster, 60_000)
+	for lease := g.Unacked.Find(0); lease.Handoffs() < limits.HandoffsMax; ds[0].Receipt.Epoch = lease.Epoch() {
+		g.Leases.HandOff(0, lease, l.now.Cluster)
+		g.Unacked.Apply(0, lease, lease.Deliver(life.Lease{Epoch: lease.Epoch(), Start: l.now.Cluster, Deadline: l.now.Cluster + 60_000}, true))
 	}
 	want(t, "accepted beyond the limit", l.settle(proto.Settle{Op: proto.HandOff}, ds...).Count, int64(0))
 	_, got = l.take(1)
@@ -272,13 +272,6 @@ func TestKeysNeedTheirLevel(t *testing.T) {
 		&proto.Settle{Topic: "t", Group: "g", Op: proto.AcknowledgeCoalesced, Receipts: []proto.Receipt{ds[0].Receipt}},
 	} {
 		want(t, fmt.Sprintf("%+v", c), l.do(c).Code, errs.BadRequest)
-	}
-}
-
-// Every lease of every group pays for a larger entry.
-func TestLeaseSize(t *testing.T) {
-	if size := unsafe.Sizeof(group.Lease{}); size > 88 {
-		t.Errorf("a lease takes %d bytes", size)
 	}
 }
 

@@ -13,16 +13,16 @@ import (
 const expiryUnseenMax = 100
 
 // LargeTopics returns the topics with a large group. It takes no lock.
-func (e *Engine) LargeTopics() proto.LargeTopics { return e.shard.Groups.LargeTopics() }
+func (e *Engine) LargeTopics() proto.LargeTopics { return e.shard.Groups.Large.Topics() }
 
 // BusyTopics returns the topics whose commands need MustWait at a cluster time. It usually takes no lock.
 func (e *Engine) BusyTopics(now int64) []string {
-	if !e.shard.Groups.MayBeBusy(now) {
+	if !e.shard.Groups.Large.MayBeBusy(now) {
 		return nil
 	}
 	e.shard.Store.Mu.RLock()
 	defer e.shard.Store.Mu.RUnlock()
-	return e.shard.Groups.BusyTopics(now)
+	return e.shard.Groups.Large.BusyTopics(now)
 }
 
 // MustWait reports whether a command, which arrived at a cluster time, should wait for a group of its own that is
@@ -30,7 +30,7 @@ func (e *Engine) BusyTopics(now int64) []string {
 func (e *Engine) MustWait(use trait.Use, at int64) bool {
 	e.shard.Store.Mu.RLock()
 	defer e.shard.Store.Mu.RUnlock()
-	return e.shard.Groups.MustWait(use, at)
+	return e.shard.Groups.Large.MustWait(use, at)
 }
 
 // MayShed reports whether proto.Shed with that room may have work.
@@ -46,7 +46,7 @@ func (e *Engine) MayCleanUp(topic []byte) bool {
 	defer e.shard.Store.Mu.RUnlock()
 	if t := e.shard.Topics.ByName[string(topic)]; t != nil {
 		for _, g := range group.Of(t).ByInc { // map order does not matter
-			if e.shard.Groups.MayCleanUp(g) {
+			if g.Cleanup.MayBegin() {
 				return true
 			}
 		}
@@ -59,7 +59,7 @@ func (e *Engine) Restoration(ref proto.GroupRef) proto.Command {
 	e.shard.Store.Mu.RLock()
 	defer e.shard.Store.Mu.RUnlock()
 	gs := e.shard.Groups
-	if g, _ := gs.Find(ref.Topic, ref.Group); g != nil && !g.Keyed() && !gs.Busy(g) && gs.RestoresInSteps(g) {
+	if g, _ := gs.Find(ref.Topic, ref.Group); g != nil && !g.Keyed() && !g.Busy() && g.Deployments.RestoresInSteps() {
 		return &proto.Prepare{Topic: ref.Topic, Group: ref.Group, Restore: true}
 	}
 	return nil

@@ -334,7 +334,7 @@ func TestParkedGoWithTheirMessages(t *testing.T) {
 	want(t, "given beside as many parked ones as there may be", receive(), 0)
 	l.do(&proto.StreamTrim{Key: "s", Trim: proto.Trim{By: proto.TrimMaxLen, MaxLen: 1000}})
 	want(t, "given after XTRIM", receive() > 0, true)
-	parked := func() int { return group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"].DeadLetters() }
+	parked := func() int { return group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"].Unacked.DeadLetters() }
 	before := parked()
 	first := l.ask(proto.Query{Kind: proto.QueryStreamRange, Topic: "s", Stream: &proto.StreamQuery{End: proto.StreamIDMax, Count: 1}}).Reads[0].Entries[0].ID
 	l.do(&proto.StreamDelete{Key: "s", IDs: []proto.StreamID{first}})
@@ -359,7 +359,7 @@ func TestDeletedIsNotParked(t *testing.T) {
 		l.do(&proto.Tick{})
 		again()
 		g := group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"]
-		want(t, "parked and held", fmt.Sprint(g.DeadLetters(), g.Tracked()), "3 3")
+		want(t, "parked and held", fmt.Sprint(g.Unacked.DeadLetters(), g.Unacked.Len()), "3 3")
 	})
 }
 
@@ -373,7 +373,7 @@ func TestParkedAreNoCrowd(t *testing.T) {
 		held := func(what string, n int) {
 			t.Helper()
 			again()
-			want(t, "held with "+what, l.e.shard.Groups.Limit.Held, n)
+			want(t, "held with "+what, l.e.shard.Groups.Pager.Held(), n)
 		}
 		held("5 given", 5)
 		l.pass(time.Minute)

@@ -122,7 +122,7 @@ func Open(o Options) (*Engine, error) {
 	if err := checkpoint.OpenStore(e.shard); err != nil {
 		return nil, err
 	}
-	paged := e.shard.Store.PagedCache(func() int { return e.shard.Groups.Pager.Slots })
+	paged := e.shard.Store.PagedCache(func() int { return e.shard.Groups.Pager.Slots() })
 	caches, pages := e.shard.Keyspace.Cache(), headroom.Background(paged)
 	e.removeCache = headroom.AddCache(func(p headroom.Pressure) int64 { return caches(p) + pages(p) })
 	return e, nil

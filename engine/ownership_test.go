@@ -16,10 +16,15 @@ import (
 const module = "tercet.dev/tercet/"
 
 var (
+	// groupParts are the packages of a group's parts.
+	groupParts = []string{"life", "cursor", "consumer", "unacked"}
 	// stateOwners are the packages whose fields no other package may write.
-	stateOwners = []string{"group", "topic", "keyed", "delay"}
+	stateOwners = append([]string{"group", "topic", "keyed", "delay"}, groupParts...)
+	// transitions are the files whose methods change a part of a group. Only the group and its set may call them.
+	transitions = []string{"life/events.go", "cursor/move.go", "consumer/change.go", "unacked/change.go"}
 	// plainValues are their types that are arguments or results, not state.
-	plainValues = []string{"Message", "GoneBlocks", "Rank", "SkipBudget"}
+	plainValues = []string{"topic.Message", "topic.GoneBlocks", "group.Rank", "group.SkipBudget",
+		"life.Coder", "life.Lease", "life.Parking", "unacked.Copy"}
 	// lockers are the packages and functions that may take Store.Mu. DESIGN.md gives the reasons.
 	lockers = []string{"engine", "checkpoint", "speculation", "scrub", "topic.LoadAll", "store.flushAndEvict", "stream.listEntries", "stream.pause",
 		"keyspace.Cache", "store.resizePaged"}
@@ -29,14 +34,17 @@ var (
 const trespasser = `package trespasser
 
 import "tercet.dev/tercet/engine/internal/groups/group"
+import "tercet.dev/tercet/engine/internal/groups/life"
 
 func f(gs *group.Set, g *group.Group) {
 	g.Inc++
 	g.Topic.Settings.Paused = true
 	delete(gs.Topics.ByName, "t")
-	g.Retained.Add(0, 1)
-	for c := range g.ChunksIn(0, 1) { c.Base = 0 }
-	*g.Find(0) = group.Lease{}
+	g.Losses.Ledger.MarkOne(0)
+	for c := range g.Unacked.Chunks() { c.Summary().UsedByLapsed = 0 }
+	*g.Unacked.Find(0) = life.Message{}
+	g.Unacked.Find(0).Cancel()
+	g.Cursors.MoveTo(0)
 	gs.Store.Mu.Lock()
 }`
 
@@ -141,6 +149,12 @@ func (c *ownershipCheck) inspect(pkg *types.Package, info *types.Info, decl ast.
 			case s == nil:
 			case n.Sel.Name == "Mu" && s.Obj().Pkg().Name() == "store" && !mayLock:
 				report("the caller must take", n)
+			case s.Kind() == types.MethodVal && s.Obj().Pkg() != nil && slices.Contains(groupParts, s.Obj().Pkg().Name()):
+				declared := filepath.ToSlash(c.fset.Position(s.Obj().Pos()).Filename)
+				changes := slices.ContainsFunc(transitions, func(file string) bool { return strings.HasSuffix(declared, file) })
+				if changes && pkg.Name() != "group" && !slices.Contains(groupParts, pkg.Name()) {
+					report("only package group may call", n)
+				}
 			case s.Kind() == types.MethodVal && !isPointer(s.Recv()) && s.Obj().Pkg() != ownerOf(info, n.X) &&
 				isPointer(s.Obj().(*types.Func).Signature().Recv().Type()):
 				write(n.X) // a third package's method gets the field's address
@@ -173,7 +187,7 @@ func ownerOf(info *types.Info, e ast.Expr) *types.Package {
 		switch name := named.Obj(); {
 		case name.Name() == "Store": // all packages share it
 			return nil
-		case slices.Contains(stateOwners, name.Pkg().Name()) && !slices.Contains(plainValues, name.Name()):
+		case slices.Contains(stateOwners, name.Pkg().Name()) && !slices.Contains(plainValues, name.Pkg().Name()+"."+name.Name()):
 			return name.Pkg()
 		}
 	}

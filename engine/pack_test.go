@@ -125,7 +125,7 @@ func TestBlocksAreRewritten(t *testing.T) {
 			}
 		}
 	})
-	if n := l.e.shard.Groups.All[0].Tracked(); n != 30 {
+	if n := l.e.shard.Groups.All[0].Unacked.Len(); n != 30 {
 		t.Fatalf("%d messages were given", n)
 	}
 	l.close()

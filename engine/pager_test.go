@@ -74,7 +74,7 @@ func sameAnswers(a, b *Engine, topic, groupName string, now int64) error {
 	if t := a.shard.Topics.ByName[topic]; t != nil && group.Of(t).ByName[groupName] != nil {
 		g, h := group.Of(t).ByName[groupName], group.Of(b.shard.Topics.ByName[topic]).ByName[groupName]
 		for _, dep := range []uint64{0, proto.Deployment("x")} {
-			if x, y := fmt.Sprint(g.DueRetries(dep, 2, now), g.InflightAt(now)), fmt.Sprint(h.DueRetries(dep, 2, now), h.InflightAt(now)); x != y {
+			if x, y := fmt.Sprint(g.At(now).DueRetries(dep, 2), g.Unacked.InflightAt(now)), fmt.Sprint(h.At(now).DueRetries(dep, 2), h.Unacked.InflightAt(now)); x != y {
 				return fmt.Errorf("first retries and live leases: %s, %s", x, y)
 			}
 		}
@@ -171,7 +171,7 @@ func TestPoisonBlocksNothing(t *testing.T) {
 			want(t, "rows at level 3", rowCount(t, l.e, store.RowChunk), limits.UnsettledPerGroupMax>>store.PageShift+1)
 			want(t, "at level 3", l.receive(), "good #1")
 			want(t, "after it", l.receive(), c.end)
-			if n := l.e.shard.Groups.Pager.Slots; n > 4000+2 {
+			if n := l.e.shard.Groups.Pager.Slots(); n > 4000+2 {
 				t.Errorf("%d slots are resident", n)
 			}
 		})
@@ -333,7 +333,7 @@ func TestEvictionDuringCheckpoint(t *testing.T) {
 	want(t, "first retry", l.receive(), "poison #2")
 	batch := l.e.shard.Store.DB.NewBatch()
 	defer func() { _ = batch.Close() }()
-	l.e.shard.Groups.EncodeChunks(batch, l.e.shard.Groups.All[0])
+	l.e.shard.Groups.All[0].Unacked.Save(batch)
 
 	l.e.shard.Store.Config.ResidentSlots = -1
 	l.apply(&proto.Tick{})

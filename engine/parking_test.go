@@ -260,10 +260,10 @@ func TestCheckpointsKeepUpWithParking(t *testing.T) {
 	copied, clockWaited := 0, false
 	expireTogether(l, 60_000, 1000, func() {
 		l.do(&proto.Tick{})
-		parked := l.backlogGroup().DeadLetters()
+		parked := l.backlogGroup().Unacked.DeadLetters()
 		want(t, fmt.Sprint("a checkpoint is due for ", parked-copied), l.e.NeedsCheckpoint(), parked-copied > 10_000)
 		if l.e.NeedsCheckpoint() {
-			clockWaited = clockWaited || l.e.shard.Groups.JumpLimit() == 0
+			clockWaited = clockWaited || l.e.shard.Groups.Parking.JumpLimit() == 0
 			l.checkpoint()
 			copied = parked
 		}

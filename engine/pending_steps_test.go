@@ -50,7 +50,7 @@ func TestConsumerIsDeletedInTheSameStepsOnEveryReplica(t *testing.T) {
 		want(t, "dropped by a replica that evicts nothing", other.do(del).Count, r.Count)
 		dropped, more = dropped+r.Count, r.Next != 0
 	}
-	want(t, "dropped, consumers and losses", fmt.Sprint(dropped, len(l.backlogGroup().Consumers), " ", l.lost()), "3000 1 skipped=3000")
+	want(t, "dropped, consumers and losses", fmt.Sprint(dropped, l.backlogGroup().Consumers.Len(), " ", l.lost()), "3000 1 skipped=3000")
 	want(t, "at level 7", openBacklog(t, feature.Level7, Options{}, proto.GroupSettings{}).apply(del)[0].Code, errs.BadRequest)
 }
 
@@ -60,7 +60,7 @@ func TestTrimDropsReferencesAmongDeletedEntriesUnread(t *testing.T) {
 		l, ofB := openPending(t, feature.Level8, smallChunks)
 		l.do(&proto.StreamDelete{Key: "t", IDs: ofB, Refs: refs})
 		want(t, "trimmed", l.step(&proto.StreamTrim{Key: "t", Trim: proto.Trim{By: proto.TrimMaxLen, Refs: proto.DelRef}}).Count, 3000)
-		if n := l.backlogGroup().Unacked(); n < left || n > left+4 {
+		if n := l.backlogGroup().Unacked.Held(); n < left || n > left+4 {
 			t.Errorf("%d entries are pending, want about %d", n, left)
 		}
 	}
@@ -73,7 +73,7 @@ func TestFullGroupDropsTrimmedReferencesInSteps(t *testing.T) {
 	if most := l.mostReadsOf(&proto.StreamTrim{Key: "t", Trim: proto.Trim{By: proto.TrimMaxLen, MaxLen: 8}}); most > stepReadsMax {
 		t.Errorf("a step read %d rows", most)
 	}
-	want(t, "pending entries and dead letters", fmt.Sprint(l.backlogGroup().Unacked(), l.backlogGroup().DeadLetters()), "4 1000")
+	want(t, "pending entries and dead letters", fmt.Sprint(l.backlogGroup().Unacked.Held(), l.backlogGroup().Unacked.DeadLetters()), "4 1000")
 }
 
 func TestReadFindsARetryBehindManyTrimmedOnes(t *testing.T) {
@@ -90,7 +90,7 @@ func TestReadFindsARetryBehindManyTrimmedOnes(t *testing.T) {
 		if r := l.step(readAs("a", 1)); r.Stream == nil {
 			t.Fatal("the read is empty")
 		}
-		want(t, "left", l.backlogGroup().Unacked(), 1)
+		want(t, "left", l.backlogGroup().Unacked.Held(), 1)
 		_, hash := l.e.StateHash()
 		hashes = append(hashes, hash)
 	}
@@ -136,12 +136,12 @@ func TestSettleFoldsOnlyItsOwnLeases(t *testing.T) {
 		l.pass(2 * time.Minute)
 		l.apply(&proto.Tick{})
 		if folded {
-			l.e.shard.Groups.Fold(l.backlogGroup())
+			l.backlogGroup().Fold()
 		}
 		r := l.apply(&proto.Settle{Topic: "t", Group: "g", Op: proto.Release, Reason: "no", Receipts: receipts[:1]},
 			&proto.Settle{Topic: "t", Group: "g", Op: proto.Acknowledge, Receipts: receipts})
 		want(t, "codes", fmt.Sprint(r[1].Codes), fmt.Sprint([]errs.Code{errs.NotInFlight, errs.OK, errs.LeaseExpired}))
-		want(t, "all retries are folded", l.backlogGroup().DeadLetters() == 70_000, folded)
+		want(t, "all retries are folded", l.backlogGroup().Unacked.DeadLetters() == 70_000, folded)
 		_, hash := l.e.StateHash()
 		hashes = append(hashes, hash)
 	}

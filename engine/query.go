@@ -42,7 +42,7 @@ func (e *Engine) queryTopics(ctx context.Context, q proto.Query) (proto.Answer, 
 		return proto.Answer{}, err
 	}
 	if readsGroups(&q) {
-		e.shard.Groups.FoldOverdue(&e.shard.Store.Mu, q.Topic)
+		e.shard.Groups.Large.FoldOverdue(&e.shard.Store.Mu, q.Topic)
 	}
 	if q.Kind >= proto.QueryStreamFirst {
 		if q.Kind == proto.QueryStreamLen || q.Kind == proto.QueryStreamInfo || q.Kind == proto.QueryStreamGroups || q.Kind == proto.QueryStreamConsumers {

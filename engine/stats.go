@@ -130,7 +130,7 @@ func (e *Engine) Keyspace() proto.Keyspace {
 func (e *Engine) Totals() proto.Totals {
 	e.shard.Store.DBMu.RLock()
 	defer e.shard.Store.DBMu.RUnlock()
-	e.shard.Groups.FoldOverdue(&e.shard.Store.Mu, "")
+	e.shard.Groups.Large.FoldOverdue(&e.shard.Store.Mu, "")
 	warmCounts(e.shard.Topics, &proto.Query{Kind: proto.QueryTopics})
 	e.shard.Store.Mu.RLock()
 	incs := order.SortedKeys(e.shard.Topics.ByInc)

@@ -77,7 +77,7 @@ func TestParkedOfDeletedConsumer(t *testing.T) {
 	l.checkpoint()
 	l.close()
 	l.open()
-	want(t, "parked", group.Of(l.e.shard.Topics.ByName["q"]).ByName["g"].DeadLetters(), 1)
+	want(t, "parked", group.Of(l.e.shard.Topics.ByName["q"]).ByName["g"].Unacked.DeadLetters(), 1)
 }
 
 // TestForcedClaimParks: what XCLAIM makes pending and the group gives up at once was parked now, whatever idle time was asked for.
@@ -211,11 +211,11 @@ func TestAcknowledgedTakesNoMemory(t *testing.T) {
 			ids = append(ids, s.ID)
 		}
 		want(t, "XACK", l.do(&proto.StreamAck{Key: "s", Group: "g", IDs: ids[1:]}).Count, 9)
-		if len(g.Expiring) > 2*g.Tracked()+75 {
-			t.Fatalf("%d items for %d entries", len(g.Expiring), g.Tracked())
+		if g.Unacked.Timers() > 2*g.Unacked.Len()+75 {
+			t.Fatalf("%d items for %d entries", g.Unacked.Timers(), g.Unacked.Len())
 		}
 	}
-	want(t, "pending", g.Tracked(), 100)
+	want(t, "pending", g.Unacked.Len(), 100)
 	l.pass(2 * time.Hour)
 	l.do(&proto.Tick{})
 	want(t, "pending", l.pendings("s", "g"), "")
@@ -250,7 +250,7 @@ func TestMarksTakeNoMemory(t *testing.T) {
 		}
 		l.do(ack)
 		if round == 5 {
-			want(t, "parked", len(group.Of(l.e.shard.Topics.ByName["q"]).ByName["g"].Retained), 1)
+			want(t, "parked", len(group.Of(l.e.shard.Topics.ByName["q"]).ByName["g"].Unacked.Retained()), 1)
 			l.pass(time.Hour)
 		}
 		l.pass(time.Minute)
@@ -296,7 +296,7 @@ func TestReadLooksAtWhatItGives(t *testing.T) {
 	if n := len(l.e.shard.Topics.Headers.M); n > 3*topic.ReadAhead {
 		t.Errorf("%d of %d blocks were looked at for two entries", n, 10*topic.ReadAhead)
 	}
-	want(t, "entries read", group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"].EntriesRead(), 4)
+	want(t, "entries read", group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"].Stream.EntriesRead(), 4)
 }
 
 // TestDeadlinesTakeNoMemory: only the last deadline of a key, and the last due time of a delayed message, are kept.
@@ -700,10 +700,10 @@ func TestUnknownIDAfterRewind(t *testing.T) {
 		want(t, "low ones", l.readGroup("s", "g", "c", 0), "s: 6-0[v low] 8-0[v low]")
 		again()
 		g := group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"]
-		want(t, "chunks", len(g.Chunks), chunks+1)
+		want(t, "chunks", g.Unacked.ChunkCount(), chunks+1)
 		for _, id := range []proto.StreamID{sid(4, 0), sid(7, 0), {Ms: high.Ms, Seq: 5000}, {Ms: high.Ms + 1}} {
 			n := 0
-			for _, c := range g.Chunks {
+			for c := range g.Unacked.Chunks() {
 				if c.Covers(id) {
 					n++
 				}

@@ -172,7 +172,7 @@ func TestConsumersFirst(t *testing.T) {
 	both := &proto.StreamReadGroup{Group: "g", Consumer: "new", Streams: []proto.StreamPosition{{Key: "a", New: true}, {Key: "b", New: true}}}
 	want(t, "a new consumer", l.do(both).Code, errs.TooManyConsumers)
 	want(t, "pending", l.pendings("a", "g"), "")
-	want(t, "consumers", len(group.Of(l.e.shard.Topics.ByName["a"]).ByName["g"].Consumers), 0)
+	want(t, "consumers", group.Of(l.e.shard.Topics.ByName["a"]).ByName["g"].Consumers.Len(), 0)
 	want(t, "XGROUP CREATECONSUMER", l.group(&proto.StreamGroup{Op: proto.GroupAddConsumer, Key: "b", Group: "g", Consumer: "new"}).Code, errs.TooManyConsumers)
 	both.Consumer = "c2"
 	want(t, "a known one", len(l.do(both).Stream.Reads), 2)

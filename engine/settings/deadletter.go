@@ -23,13 +23,13 @@ func WithoutDeadLetterTopic(g Group) Group {
 
 // CheckDeadLetterTopic refuses a group's own settings if they promise notices and keep no dead letters.
 func CheckDeadLetterTopic(level uint32, g *Group) error {
-	if DeadLetterTopic(g) != "" && !Parks(level, g.Park) {
+	if DeadLetterTopic(g) != "" && !Parks(feature.RulesOf(level), g.Park) {
 		return errors.New("deadLetterTopic cannot be combined with park: false")
 	}
 	return nil
 }
 
-// Parks reports whether a value of the setting park keeps dead letters at a feature level.
-func Parks(level uint32, park Choice) bool {
-	return park == On || park == Unset && level >= feature.Level10
+// Parks reports whether a value of the setting park keeps dead letters.
+func Parks(rules *feature.Rules, park Choice) bool {
+	return park == On || park == Unset && rules.KeepsDeadLettersByDefault
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -20,4 +21,20 @@ func ValidGroup(level uint32, s *Group, also string) bool {
 		len(s.Deployment) <= limits.NameBytesMax && (s.Deployment == "" || len(s.ExcludeDeployments) == 0) &&
 		len(s.ExcludeDeployments) <= limits.DeploymentsPerGroupMax &&
 		!slices.ContainsFunc(s.ExcludeDeployments, func(d string) bool { return d == "" || len(d) > limits.NameBytesMax })
+}
+
+// ValidOverride is ValidGroup for an override, which from feature level 5 lists its subscribers.
+func ValidOverride(level uint32, s *Group) bool {
+	if level < feature.Level5 {
+		return ValidGroup(level, s, "")
+	}
+	if level >= feature.Level6 {
+		s = new(WithRetiring(*s, false))
+	}
+	if r := RosterOf(s); level >= feature.Level7 && r != nil && len(r.Statuses) <= limits.DeploymentsPerGroupMax {
+		s = new(WithRoster(*s, nil))
+	}
+	subscribers, ok := Subscribers(s)
+	invalid := func(s Subscriber) bool { return !ValidGroup(level, &s.Group, "") }
+	return ok && !slices.ContainsFunc(subscribers, invalid) && ValidGroup(level, new(WithSubscribers(*s, nil)), "")
 }

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/engine/settings"
@@ -217,7 +218,7 @@ func (l *topicWorker) resolve() *settings.Effective {
 	if r == nil || g != nil && !reflect.DeepEqual(g, r.group) {
 		r = &resolution{l.runner.sub.effectiveIn(g), g}
 		if r.MaxDeliveries > 1 { // see endpoint.bound
-			r.Park = settings.Choose(settings.Parks(l.d.backend.Status().Level, r.Park))
+			r.Park = settings.Choose(settings.Parks(feature.RulesOf(l.d.backend.Status().Level), r.Park))
 		}
 		l.resolved.Store(r)
 	}

@@ -37,7 +37,8 @@ var orders = []order{
 	{root: "server", layers: []string{".", "daemon", "node client celltest"}},
 	{root: "engine", tested: "proto internal", layers: strings.Fields(`internal/order proto internal/storage/store
 		internal/storage/block internal/session internal/document internal/messages/topic
-		internal/messages/idempotency internal/groups/ledger internal/groups/rate internal/groups/group
+		internal/messages/idempotency internal/groups/ledger internal/groups/rate internal/groups/life
+		internal/groups/cursor internal/groups/consumer internal/groups/unacked internal/groups/group
 		internal/groups/backlog internal/groups/keyed internal/groups/waiter internal/messages/delay`)},
 	// These are above all the engine's other packages.
 	{root: "engine/internal", tested: ".", layers: strings.Fields(`. messages/upload keyspace messages/publish shard

@@ -4,6 +4,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"go/types"
 	"path"
 	"regexp"
 	"slices"
@@ -136,4 +137,19 @@ func TestOldLevelsAreFound(t *testing.T) {
 			t.Errorf("%s: found %d, want %d", source, got, want)
 		}
 	}
+}
+
+// A group asks feature.Rules what applies.
+func TestGroupsCompareNoLevel(t *testing.T) {
+	eachFile(t, 0, func(file string, parsed *ast.File) {
+		if !strings.HasPrefix(file, "engine/internal/groups/") || strings.HasSuffix(file, "_test.go") {
+			return
+		}
+		ast.Inspect(parsed, func(n ast.Node) bool {
+			if e, ok := n.(*ast.BinaryExpr); ok && (isLevel(e.X) || isLevel(e.Y)) {
+				t.Errorf("%s has %s: name the rule in engine/feature/rules.go", file, types.ExprString(e))
+			}
+			return true
+		})
+	})
 }

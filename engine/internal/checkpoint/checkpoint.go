@@ -46,7 +46,7 @@ func checkpointLocked(sh *shard.Shard) (proto.Meta, error) {
 // write makes a checkpoint, with CheckpointMu and DBMu held. An error is fatal.
 func write(sh *shard.Shard) error {
 	sh.Store.AwaitCompactions()
-	sh.Groups.FoldOverdue(&sh.Store.Mu, "")
+	sh.Groups.Large.FoldOverdue(&sh.Store.Mu, "")
 	h, err := copyEarly(sh.Groups, sh.Delays)
 	if err != nil {
 		return err

@@ -58,7 +58,7 @@ func mayKeep(t *topic.Topic) bool {
 		return true
 	}
 	for _, g := range group.Of(t).ByInc {
-		if g.MayKeep() || len(g.Retained) > 0 {
+		if g.DeadLetters.MayRetain() || len(g.Unacked.Retained()) > 0 {
 			return true
 		}
 	}
@@ -73,16 +73,16 @@ func wordsToCheck(gs *group.Set) (words []copyWord, err error) {
 		t := gs.Topics.ByInc[inc]
 		var parking []*group.Group // the groups that retain dead letters past their expiry; usually few
 		for _, g := range group.Of(t).ByInc {
-			if g.MayKeep() {
-				gs.Fold(g)
+			if g.DeadLetters.MayRetain() {
+				g.Fold()
 			}
-			if len(g.Retained) > 0 {
+			if len(g.Unacked.Retained()) > 0 {
 				parking = append(parking, g)
 			}
 		}
 		t.ReviewCopies(func(word uint64) (retained uint64) {
 			for _, g := range parking {
-				retained |= g.Retained[word]
+				retained |= g.Unacked.Retained()[word]
 			}
 			words = append(words, copyWord{t, word, retained})
 			return retained
@@ -123,7 +123,7 @@ const EarlyWords = 64
 func copyEarly(gs *group.Set, delays *delay.Set) (*Horizon, error) {
 	gs.Store.Mu.Lock()
 	h := NewHorizon(gs.Store)
-	if gs.ParksUndelivered() {
+	if gs.Parking.Active() {
 		h.holdDelayed(delays.DelayNext, gs.Store.Swept)
 	}
 	words, err := wordsToCheck(gs)

@@ -24,7 +24,7 @@ import (
 
 // StateHash returns the applied index and the hash of the replicated state in memory, which is equal on all replicas at that index.
 func StateHash(sh *shard.Shard) (index uint64, hash uint64) {
-	sh.Groups.FoldOverdue(&sh.Store.Mu, "")
+	sh.Groups.Large.FoldOverdue(&sh.Store.Mu, "")
 	sh.Store.Mu.RLock()
 	defer sh.Store.Mu.RUnlock()
 	defer sh.Store.RecoverPageFault(nil)

@@ -8,6 +8,7 @@ import (
 	"sort"
 	"sync"
 
+	"tercet.dev/tercet/engine/internal/groups/group"
 	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/storage/lsm"
@@ -298,7 +299,7 @@ func (ks *State) MigrateKeys() {
 		t := ks.Topics.ByInc[inc]
 		store.MustRead(k.PutStream(kv.Key{Name: []byte(t.Name)}, kv.Expiry{At: t.ExpireAt(), Wall: t.ExpireWall()}))
 		if kv.Qualified(t.Name) {
-			ks.Groups.WakeAllWaiters(t)
+			group.WakeAll(t)
 			renamed = append(renamed, t)
 		}
 	}

@@ -1,6 +1,7 @@
 package keyspace
 
 import (
+	"tercet.dev/tercet/engine/internal/groups/group"
 	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/engine/kv"
@@ -46,7 +47,7 @@ func (ks *State) FindStream(key string) (*topic.Topic, errs.Code) {
 
 // RenameStream gives a topic a free name. Its long polls are woken under the old one.
 func (ks *State) RenameStream(t *topic.Topic, name string) {
-	ks.Groups.WakeAllWaiters(t)
+	group.WakeAll(t)
 	ks.Topics.Rename(t, name)
 	ks.ScheduleExpiry(t.Inc, name, t.ExpireAt())
 	ks.scanList = nil // it has the old name

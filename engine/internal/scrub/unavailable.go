@@ -15,7 +15,7 @@ func (s *Store) cursor(topic, group string) (offset uint64, unread bool) {
 	if g == nil {
 		return 0, false
 	}
-	return g.Next(), g.Next() < g.Topic.Next()
+	return g.Cursors.Next(), g.Cursors.Next() < g.Topic.Next()
 }
 
 // HasUnread implements integrity.ReadGuard.

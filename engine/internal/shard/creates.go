@@ -64,10 +64,10 @@ func (sh *Shard) lacksGroup(topic, name string) bool {
 // lacksPosition reports whether a receive would create its group, or the group's position for a deployment.
 func (sh *Shard) lacksPosition(topic, group, deployment string) bool {
 	g, _ := sh.Groups.Find(topic, group)
-	return g == nil || deployment != "" && len(g.Parts) >= fewDeployments && g.Parts[proto.Deployment(deployment)] == nil
+	return g == nil || deployment != "" && len(g.Cursors.Deployments()) >= fewDeployments && g.Cursors.Deployments()[proto.Deployment(deployment)] == nil
 }
 
 func (sh *Shard) lacksConsumer(topic, group, name string) bool {
 	g, _ := sh.Groups.Find(topic, group)
-	return g != nil && g.Consumers[name] == nil && (len(g.Consumers) >= fewConsumers || len(name) > limits.NameBytesMax)
+	return g != nil && g.Consumers.Named(name) == nil && (g.Consumers.Len() >= fewConsumers || len(name) > limits.NameBytesMax)
 }

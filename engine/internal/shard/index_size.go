@@ -31,8 +31,8 @@ func (sh *Shard) IndexGrowth(cmd []byte) (bytes int64) {
 	}
 	for _, g := range sh.Groups.All {
 		if g != nil && g.Keyed() {
-			from := g.NearestCursor()
-			bytes += sh.indexBytes(g.Topic, from, g.Topic.Next()) - sh.indexBytes(g.Topic, from, g.LookAheadEnd())
+			from := g.Cursors.Nearest()
+			bytes += sh.indexBytes(g.Topic, from, g.Topic.Next()) - sh.indexBytes(g.Topic, from, g.Keys.LookAheadEnd())
 		}
 	}
 	return bytes
@@ -46,7 +46,7 @@ func (sh *Shard) newIndexBytes(c *proto.GroupSet) int64 {
 	g := group.Of(t).ByName[c.Group]
 	var before, after int64
 	if g != nil {
-		after = sh.indexBytes(t, g.NearestCursor(), t.Next())
+		after = sh.indexBytes(t, g.Cursors.Nearest(), t.Next())
 	}
 	if g != nil && g.Keyed() {
 		before = after

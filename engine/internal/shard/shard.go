@@ -148,7 +148,7 @@ func (sh *Shard) BuildIndexes() (err error) {
 func (sh *Shard) SetLevel(level uint32) {
 	for _, g := range sh.Groups.All {
 		if g != nil {
-			sh.Groups.Fold(g) // process the leases that have already ended now, under the old feature level's rules
+			g.Fold() // process the leases that have already ended now, under the old feature level's rules
 		}
 	}
 	from := sh.Store.Level
@@ -162,7 +162,7 @@ func (sh *Shard) SetLevel(level uint32) {
 	if from < feature.Level6 && level >= feature.Level6 {
 		sh.Store.DateOffset = sh.Store.Stamp.Wall - sh.Store.Stamp.Cluster
 	}
-	sh.Groups.Upgrade(from)
+	sh.Groups.Upgrade(feature.RulesOf(from))
 	if accounts {
 		for _, t := range sh.Topics.ByInc {
 			t.InferUsage(sh.Store.Stamp.Cluster, group.Of(t).UsedByValkey())
@@ -241,7 +241,7 @@ func (sh *Shard) End() {
 // NextTick returns the cluster time at which background work next needs a log entry: a delayed message, an upload's timeout, acknowledged
 // messages to drop, undelivered ones to park, a large group's upkeep, or a key's expiry.
 func (sh *Shard) NextTick() (cluster int64, ok bool) {
-	at := min(sh.Delays.DelayNext, sh.Groups.NextParking(), sh.Groups.NextUpkeep())
+	at := min(sh.Delays.DelayNext, sh.Groups.Parking.Next(), sh.Groups.Large.NextUpkeep())
 	if len(sh.Topics.Dropping) > 0 || sh.Groups.Sweeping() {
 		at = sh.Store.Stamp.Cluster
 	}

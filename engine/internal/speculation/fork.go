@@ -220,7 +220,7 @@ func (f *fork) answer(q *proto.Query) (a proto.Answer, err error) {
 // fold processes a group's expired leases and clears its dirty flag, so that the flag then shows whether a command changed it.
 func (f *fork) fold(g *group.Group) (err error) {
 	defer f.scratch.Store.RecoverPageFault(&err)
-	f.scratch.Groups.TrackChanges(g)
+	g.TrackChanges()
 	return nil
 }
 

@@ -402,8 +402,8 @@ func (s *Speculation) guardCommand(f *fork, u *trait.Use, c proto.Command, topic
 			continue
 		}
 		// The command's result is valid only until the group's next lease ends, which frees room in a full group and can add dead letters.
-		if g := group.Of(t).ByName[u.Group]; g != nil && (!f.scratch.Groups.HasRoom(g) || c.Kind() == proto.CmdParked) {
-			f.DependOn(g.NextRoom())
+		if g := group.Of(t).ByName[u.Group]; g != nil && (!g.Leases.HasRoom() || c.Kind() == proto.CmdParked) {
+			f.DependOn(g.Unacked.NextRoom())
 		}
 	}
 	if f.Until != order.Never && !u.Level3 {

@@ -30,7 +30,7 @@ func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Re
 	}
 	sh.Begin(index, term, entry, fx)
 	defer sh.End()
-	sh.Groups.ParkExpiring(head.Stamp.Cluster)
+	sh.Groups.Parking.ParkExpiring(head.Stamp.Cluster)
 	sh.Store.RaiseStamp(head.Stamp)
 	sh.CloseIdleSessions()
 	sh.Connections.Expire(sh.Store.Stamp.Cluster)
@@ -108,15 +108,15 @@ func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Re
 		sh.Groups.ContinueCleanups()
 	}
 	sh.Groups.Sweep()
-	if err := sh.Groups.DropAcknowledged(); err != nil {
+	if err := sh.Groups.Drops.Run(); err != nil {
 		return results, err
 	}
 	if err := sh.WriteEntry(entry); err != nil {
 		return results, err
 	}
 	sh.Store.Chain = ChainHash(sh.Store.Chain, index, entry)
-	sh.Groups.ParkAhead()
-	sh.Groups.ParkExpiring(sh.Store.Stamp.Cluster + sh.Advance)
+	sh.Groups.Parking.ParkAhead()
+	sh.Groups.Parking.ParkExpiring(sh.Store.Stamp.Cluster + sh.Advance)
 	sh.Store.Stamp.Cluster += sh.Advance
 	sh.Store.Stamp.Wall += sh.Advance
 	if sh.Advance > 0 {
@@ -126,7 +126,7 @@ func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Re
 		sh.Connections.Postpone(sh.Advance)
 	}
 	sh.Groups.FoldNextGroup()
-	sh.Groups.FoldLargeGroups()
+	sh.Groups.Large.Fold()
 	sh.Groups.Recount()
 	if err := waiter.ReportDeliverable(sh.Groups); err != nil {
 		return results, err

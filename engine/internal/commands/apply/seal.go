@@ -118,7 +118,7 @@ func converge(sh *shard.Shard, v *proto.SealView, res *proto.Result) error {
 		}
 		if late != nil {
 			if g, _ := sh.Groups.Find(late.Topic, late.Group); g != nil {
-				g.LoseExpiredFrom(*step.Owed, late.Start.Kind == proto.StartBeginning)
+				g.Losses.AddExpiredFrom(*step.Owed, late.Start.Kind == proto.StartBeginning)
 			}
 		}
 		if s.Refused == errs.OK && !step.Destructive { // a destructive step fails only if there is nothing to destroy

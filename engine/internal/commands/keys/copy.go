@@ -37,8 +37,8 @@ func CopyStream(sh *shard.Shard, from, to string, res *proto.Result) error {
 		return nil
 	}
 	for _, inc := range order.SortedKeys(group.Of(src).ByInc) {
-		sh.Groups.FinishCleanup(group.Of(src).ByInc[inc])
-		sh.Groups.Fold(group.Of(src).ByInc[inc])
+		group.Of(src).ByInc[inc].Cleanup.Finish()
+		group.Of(src).ByInc[inc].Fold()
 	}
 	plan, err := sh.Groups.PlanCopy(src)
 	if err != nil {
@@ -48,7 +48,7 @@ func CopyStream(sh *shard.Shard, from, to string, res *proto.Result) error {
 		res.Code = errs.CopyTooLarge
 		return nil
 	}
-	if sh.Groups.Limit.Full && sh.Groups.HasLargeGroup(src) {
+	if sh.Groups.Limit.Full && sh.Groups.ReachesAllowance(src) {
 		res.Code = errs.UnsettledLimit
 		return nil
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/internal/groups/life"
 	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/shard"
@@ -62,15 +63,15 @@ const retainedScanMin = 256
 // retained returns the expiry times, by offset, of the dead letters that are kept beyond their retention. They are complete below end.
 func retained(t *topic.Topic, r *query.Browse, now int64) (until map[uint64]int64, end uint64) {
 	until, end = map[uint64]int64{}, order.Endless
-	wanted := func(kind group.EntryKind) bool {
-		return r.Filter.State == proto.StateAny || (kind == group.KindDeadLetter) == (r.Filter.State == proto.StateParked)
+	wanted := func(kind life.Kind) bool {
+		return r.Filter.State == proto.StateAny || (kind == life.KindDeadLetter) == (r.Filter.State == proto.StateParked)
 	}
 	for name, g := range group.Of(t).ByName {
-		if r.Group != "" && name != r.Group || len(g.Retained) == 0 && !g.MayKeep() {
+		if r.Group != "" && name != r.Group || len(g.Unacked.Retained()) == 0 && !g.DeadLetters.MayRetain() {
 			continue
 		}
 		left := max(pageSize(r.Max), retainedScanMin)
-		end = min(end, g.EachRetained(r.From, now, wanted, func(off uint64, l *group.Lease) bool {
+		end = min(end, g.At(now).EachRetained(r.From, wanted, func(off uint64, l *life.Message) bool {
 			until[off] = max(until[off], l.Expiry())
 			left--
 			return left >= 0

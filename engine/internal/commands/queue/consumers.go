@@ -23,8 +23,8 @@ func Consumers(gs *group.Set, topic string, now int64) map[string][]proto.Consum
 		out[key.group] = append(out[key.group], *c)
 	}
 	for name, g := range group.Of(t).ByName {
-		if len(g.Consumers) > 0 {
-			for _, c := range gs.ConsumerInfos(g, now) {
+		if g.Consumers.Len() > 0 {
+			for _, c := range g.Stream.Pending(now).Consumers() {
 				if c.Name != proto.HTTPConsumer {
 					out[name] = append(out[name], proto.ConsumerStats{Name: c.Name, Inflight: c.Pending, LastAt: c.SeenAt})
 				}
@@ -64,12 +64,12 @@ func httpConsumers(gs *group.Set, t *topic.Topic, now int64) map[consumerKey]*pr
 		}
 		granted := p.Granted
 		if p.Until == 0 {
-			l := g.Find(p.Off)
+			l := g.Unacked.Find(p.Off)
 			if l == nil || l.Epoch() != p.Epoch {
 				continue
 			}
 			granted = l.DeliveredAt()
-			if l.State() == group.Leased && l.Deadline() > now {
+			if l.HasLease() && l.Deadline() > now {
 				c.Inflight++
 			}
 		}

@@ -92,7 +92,7 @@ func listBacklogs(sh *shard.Shard, r query.Backlogs, now int64) (p query.Backlog
 		if g.Settings.Deployment != "" {
 			info.Ready, _, err = backlog.ReadyOfAll(sh.Groups, g, now)
 		}
-		p.Restorable = append(p.Restorable, group.Auditor{Gs: sh.Groups, G: g, Now: now}.HasAside())
+		p.Restorable = append(p.Restorable, g.At(now).HasAside())
 	}
 	return p, err
 }
@@ -102,7 +102,7 @@ func listOverridden(sh *shard.Shard, r query.OverriddenGroups, _ int64) (query.G
 }
 
 func listAbandoned(sh *shard.Shard, r query.AbandonedGroups, _ int64) (query.GroupScan, error) {
-	return scanGroups(sh, r.From, pageSize(r.Max), func(g *group.Group) bool { return g.Abandoned() }), nil
+	return scanGroups(sh, r.From, pageSize(r.Max), func(g *group.Group) bool { return g.Polls.Abandoned() }), nil
 }
 
 // scanGroups lists the names of the wanted groups in order of creation. A group with a roster also has its Layers.
@@ -116,7 +116,7 @@ func scanGroups(sh *shard.Shard, from uint64, limit int, wanted func(*group.Grou
 	}
 	for _, g := range groups {
 		info := proto.GroupInfo{Topic: g.Topic.Name, Name: g.Name}
-		if g.HasRoster() {
+		if g.Deployments.HasRoster() {
 			info.Layers = proto.CloneLayers(g.Override.Layers)
 		}
 		p.Groups = append(p.Groups, info)
@@ -157,23 +157,23 @@ func topicInfo(ts *topic.Set, t *topic.Topic, now int64) (proto.TopicInfo, error
 
 // groupInfo returns a group's statistics, restricted to one deployment if deployed is set.
 func groupInfo(gs *group.Set, g *group.Group, deployed string, now int64) (proto.GroupInfo, error) {
-	t, now := g.Topic, g.BeforeParking(now)
-	info := proto.GroupInfo{Topic: t.Name, Name: g.Name, Incarnation: g.Inc, Position: g.LastID(), Offset: g.Next(),
-		Delivered: g.Delivered(), Redelivered: g.Redelivered(), Acknowledged: g.Acked(), AgeMax: g.Ages.Greatest(now), CountMax: g.Counts.Greatest(now), Settings: g.Settings}
+	t, now := g.Topic, g.DeadLetters.BeforeParking(now)
+	info := proto.GroupInfo{Topic: t.Name, Name: g.Name, Incarnation: g.Inc, Position: g.Cursors.LastID(), Offset: g.Cursors.Next(),
+		Delivered: g.Leases.Delivered(), Redelivered: g.Leases.Redelivered(), Acknowledged: g.Leases.Acked(), AgeMax: g.Leases.Ages.Greatest(now), CountMax: g.Leases.Counts.Greatest(now), Settings: g.Settings}
 	info.Settings.ExcludeDeployments = slices.Clone(info.Settings.ExcludeDeployments) // the caller may modify the result
-	lost, last := group.Auditor{Gs: gs, G: g, Now: max(now-group.LossLag, gs.Store.Stamp.Cluster)}.Lost()
+	lost, last := g.At(max(now-group.LossLag, gs.Store.Stamp.Cluster)).Lost()
 	info.Layers, info.Lost = proto.CloneLayers(g.Override.Layers), lost
 	if last > 0 {
 		info.LostAt = gs.Store.WallWhen(last)
 	}
-	if deployed == settings.Unpinned && !g.HasPinned() && !g.HasRoster() {
+	if deployed == settings.Unpinned && !g.Policies.HasPinned() && !g.Deployments.HasRoster() {
 		deployed = ""
 	}
-	oldest := g.Tally(&info, deployed, now)
+	oldest := g.At(now).Tally(&info, deployed)
 	requeued := info.Ready
 	var err error
 	if name := g.DeploymentOrDefault(deployed); name == settings.Unpinned {
-		info.Ready, err = backlog.ReadyWhere(gs, g, g.Selects(name), now)
+		info.Ready, err = backlog.ReadyWhere(gs, g, g.Deployments.Selects(name), now)
 	} else if name != "" {
 		dep := proto.Deployment(name)
 		b, i, e1 := backlog.FirstUndeliveredOf(gs, g, dep, order.Endless, now)
@@ -189,7 +189,7 @@ func groupInfo(gs *group.Set, g *group.Group, deployed string, now int64) (proto
 		info.Ready, first, err = backlog.ReadyOfAll(gs, g, now)
 		oldest = min(oldest, first)
 	}
-	info.ParkedUndeliveredBytes, info.ParkedUndeliveredPercent = g.ParkedUndelivered(info.Ready, now)
+	info.ParkedUndeliveredBytes, info.ParkedUndeliveredPercent = g.DeadLetters.Undelivered(info.Ready, now)
 	info.Ready += requeued
 	info.RateLimited = (info.Ready > 0 || info.Unsettled > info.Inflight) && rateLimited(g, now)
 	if err != nil || oldest == order.Never {
@@ -209,7 +209,7 @@ const rateLimitedFor = 250
 
 // rateLimited reports whether a group that has a backlog is waiting for its rate, or for the key rate of its next message.
 func rateLimited(g *group.Group, now int64) bool {
-	next := max(g.NextToken(), keyed.NextToken(g))
+	next := max(g.Rates.NextToken(), keyed.NextToken(g))
 	return next > 0 && now < next+rateLimitedFor && !g.Paused()
 }
 
@@ -230,7 +230,7 @@ func countExpiring(gs *group.Set, g *group.Group, deployed string, rate uint64, 
 			b, i, _, err = backlog.ScanUnreadOf(gs, g, dep, off, now)
 			return b, i, err
 		}
-		if off < g.Next() && g.Behind() > 0 {
+		if off < g.Cursors.Next() && g.Cursors.Behind() > 0 {
 			if b, i, err = backlog.FirstSkipped(gs, g, off, now); b != nil || err != nil {
 				return b, i, err
 			}
@@ -256,12 +256,12 @@ func countExpiring(gs *group.Set, g *group.Group, deployed string, rate uint64, 
 			}
 			rank++
 			// A message that expires takes no token.
-			reached := max(g.TokenWait(rank-count, now), g.Held(b, i)-now)
+			reached := max(g.Rates.Wait(rank-count, now), g.Held(b, i)-now)
 			if !paced {
 				reached = max(reached, int64(rank*1_000_000/rate))
 			}
-			if key := b.Key(i).ID(); key != 0 && g.HasKeyRate() {
-				reached = max(reached, g.KeyTokenWait(key, keyRanks[key]+1, now))
+			if key := b.Key(i).ID(); key != 0 && g.Rates.PerKey() {
+				reached = max(reached, g.Rates.KeyWait(key, keyRanks[key]+1, now))
 				if reached < x-now {
 					keyRanks[key]++
 				}

@@ -7,6 +7,7 @@ import (
 	"tercet.dev/tercet/engine/internal/groups/backlog"
 	"tercet.dev/tercet/engine/internal/groups/group"
 	"tercet.dev/tercet/engine/internal/groups/keyed"
+	"tercet.dev/tercet/engine/internal/groups/life"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/proto"
@@ -20,7 +21,7 @@ const dueRecent = 1000
 
 func awaited(sh *shard.Shard, r query.Awaited, _ int64) (awaited bool, _ error) {
 	if _, g, _ := findGroup(sh, r.Topic, r.Group); g != nil {
-		_, awaited = g.Waits[g.DeploymentOrDefault(r.Deployment)]
+		_, awaited = g.Polls.Waits[g.DeploymentOrDefault(r.Deployment)]
 	}
 	return awaited, nil
 }
@@ -38,7 +39,7 @@ func nextDue(sh *shard.Shard, r query.Due, now int64) (a query.NextDue, err erro
 	a.Since = strconv.FormatInt(since, 10)
 	next := int64(order.Never)
 	for _, g := range sh.Groups.All {
-		if g == nil || !g.HasWaiters() || g.Paused() {
+		if g == nil || !g.Polls.Any() || g.Paused() {
 			continue
 		}
 		next = min(next, sh.Delays.DelayNext)
@@ -51,7 +52,7 @@ func nextDue(sh *shard.Shard, r query.Due, now int64) (a query.NextDue, err erro
 			a.Groups = append(a.Groups, info)
 		}
 	}
-	if limit := sh.Groups.JumpLimit(); limit < max(next, now+r.StepMin.Milliseconds()) {
+	if limit := sh.Groups.Parking.JumpLimit(); limit < max(next, now+r.StepMin.Milliseconds()) {
 		next, a.Firm = limit, true
 	}
 	if next != order.Never {
@@ -64,15 +65,15 @@ func nextDue(sh *shard.Shard, r query.Due, now int64) (a query.NextDue, err erro
 // if a message is deliverable now, and Inflight counts the live leases granted after the time since.
 func nextDueOf(gs *group.Set, g *group.Group, since, now int64) (at int64, info proto.GroupInfo, err error) {
 	at = order.Never
-	info = proto.GroupInfo{Topic: g.Topic.Name, Name: g.Name, Delivered: g.Delivered(), Acknowledged: g.Acked()}
+	info = proto.GroupInfo{Topic: g.Topic.Name, Name: g.Name, Delivered: g.Leases.Delivered(), Acknowledged: g.Leases.Acked()}
 	running := 0
-	visit := func(off uint64, l *group.Lease) {
-		v, ok := g.View(off, l, now)
-		if !ok || v.Idle() || !g.Awaited(v.Dep()) {
+	visit := func(off uint64, l *life.Message) {
+		v, ok := g.At(now).View(off, l)
+		if !ok || !v.Pending() || !g.Polls.Accept(v.Dep()) {
 			return
 		}
 		switch {
-		case v.State() == group.Leased && v.Deadline() > now:
+		case v.HasLease() && v.Deadline() > now:
 			at = min(at, v.Deadline())
 			running++
 			if v.DeliveredAt() > since {
@@ -84,12 +85,12 @@ func nextDueOf(gs *group.Set, g *group.Group, since, now int64) (at int64, info 
 			info.Ready = 1
 		}
 	}
-	for c := range g.ChunksIn(0, order.Endless) {
+	for c := range g.Unacked.Chunks() {
 		if c.MayPend(now) {
-			g.EachIn(c, 0, order.Endless, visit)
+			c.Each(visit)
 		}
 	}
-	for _, d := range g.AwaitedDeployments() {
+	for _, d := range g.Polls.Deployments() {
 		b, i, err := backlog.FirstUndeliveredFor(gs, g, d, now)
 		if err != nil {
 			return at, info, err
@@ -98,17 +99,17 @@ func nextDueOf(gs *group.Set, g *group.Group, since, now int64) (at int64, info 
 		case b == nil:
 		case g.Held(b, i) > now:
 			at = min(at, g.Held(b, i))
-		case gs.HasRoom(g):
+		case g.Leases.HasRoom():
 			info.Ready = 1
 		}
 	}
 	if g.Keyed() {
 		info.Ready, at = 0, min(at, keyed.Next(gs, g, now))
-		if slices.ContainsFunc(g.AwaitedDeployments(), func(d string) bool { return keyed.Deliverable(gs, g, proto.Deployment(d), now) }) {
+		if slices.ContainsFunc(g.Polls.Deployments(), func(d string) bool { return keyed.Deliverable(gs, g, proto.Deployment(d), now) }) {
 			info.Ready = 1
 		}
 	}
-	if next := g.NextToken(); next > now && info.Ready > 0 {
+	if next := g.Rates.NextToken(); next > now && info.Ready > 0 {
 		info.Ready, at = 0, min(at, next)
 	}
 	if most := g.Settings.MaxConcurrency; most > 0 && running >= most {

@@ -62,18 +62,18 @@ func searchTopic(sh *shard.Shard, t *topic.Topic, deployment string, u *inventor
 	}
 	u.Stored = u.Stored || live != nil || delayed > 0
 	groups := group.Of(t).ByName
-	if len(groups) == 0 || sh.Groups.Unrouted(t) != nil {
-		groups = map[string]*group.Group{"": group.New(t, "", 0)}
+	if len(groups) == 0 || sh.Groups.Unrouted.Of(t) != nil {
+		groups = map[string]*group.Group{"": sh.Groups.New(t, "", 0)}
 	}
 	for _, name := range order.SortedKeys(groups) {
 		g := groups[name]
 		var info proto.GroupInfo
-		g.Tally(&info, deployment, now)
+		g.At(now).Tally(&info, deployment)
 		found := inventory.Group{Topic: t.Name, Name: name}
-		unfinished := info.Ready > 0 || info.Unsettled+info.Parked > 0 || name != "" && g.Owes(dep) && (delayed > 0 || more > 0)
+		unfinished := info.Ready > 0 || info.Unsettled+info.Parked > 0 || name != "" && g.Deployments.Owes(dep) && (delayed > 0 || more > 0)
 		switch {
 		case live == nil:
-		case name == "" || !g.Owes(dep):
+		case name == "" || !g.Deployments.Owes(dep):
 			found.Unrouted, err = backlog.ReadyOf(sh.Groups, g, dep, now)
 		case !unfinished:
 			var b *block.Block
@@ -86,7 +86,7 @@ func searchTopic(sh *shard.Shard, t *topic.Topic, deployment string, u *inventor
 		if name == "" {
 			found.Unrouted += delayed
 		}
-		found.Polled = unfinished && !g.Subscribed() && !g.Abandoned() && !g.Excluded(dep) && g.Selects(g.Settings.Deployment)(dep)
+		found.Polled = unfinished && !g.Subscribed() && !g.Polls.Abandoned() && !g.Cursors.Excluded(dep) && g.Deployments.Selects(g.Settings.Deployment)(dep)
 		if unfinished || found.Unrouted > 0 {
 			u.Groups = append(u.Groups, found)
 		}

@@ -5,6 +5,7 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/internal/groups/life"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
@@ -23,7 +24,7 @@ func ChangeJobs(sh *shard.Shard, c *proto.Job, res *proto.Result) error {
 		return nil
 	}
 	g.RaiseVersion()
-	sh.Groups.Enter(g, c.Kind())
+	g.Enter(c.Kind())
 	res.Codes = slices.Grow(res.Codes, len(c.IDs))
 	for _, id := range c.IDs {
 		code, err := changeJob(sh, g, c, id)
@@ -34,7 +35,7 @@ func ChangeJobs(sh *shard.Shard, c *proto.Job, res *proto.Result) error {
 		sh.Groups.Pager.TrimInApply()
 	}
 	sh.Store.DirtyBytes.Add(int64(24 * len(c.IDs)))
-	sh.Groups.RecheckWaiters(g)
+	g.Polls.Recheck()
 	return nil
 }
 
@@ -43,12 +44,12 @@ func changeJob(sh *shard.Shard, g *group.Group, c *proto.Job, id proto.MessageID
 	if err != nil {
 		return errs.OK, err
 	}
-	var l *group.Lease
+	var l *life.Message
 	if stored && !g.Topic.Removed(off) {
-		l = g.Find(off)
+		l = g.Unacked.Find(off)
 	}
 	switch {
-	case l == nil || l.State() == group.AckedAhead:
+	case l == nil || l.State() == life.Finished:
 		return changeUndelivered(sh, g, c, id)
 	case l.Cancelled():
 		return errs.AlreadyAcknowledged, nil
@@ -56,9 +57,9 @@ func changeJob(sh *shard.Shard, g *group.Group, c *proto.Job, id proto.MessageID
 		return errs.LeasedElsewhere, nil
 	case c.DryRun:
 	case c.Op == proto.CancelJob:
-		sh.Groups.Cancel(g, off, l)
+		g.Leases.Cancel(off, l)
 	default:
-		sh.Groups.RetryNow(g, off, l)
+		g.Leases.RetryNow(off, l)
 	}
 	return errs.OK, nil
 }
@@ -79,12 +80,12 @@ func changeUndelivered(sh *shard.Shard, g *group.Group, c *proto.Job, id proto.M
 		return errs.MessageNotFound, err
 	case b.Expiry(i) <= now:
 		return errs.MessageNotFound, nil
-	case g.MayRestore(b.Base+uint64(i), b.Dep(i)):
+	case g.Deployments.MayRestore(b.Base+uint64(i), b.Dep(i)):
 		return errs.Conflict, nil
-	case !g.Undelivered(b, i, now) || !g.Reaches(b, i):
+	case !g.Undelivered(b, i, now) || !g.Cursors.Reaches(b, i):
 		return errs.AlreadyAcknowledged, nil
 	case c.Op == proto.CancelJob && !c.DryRun:
-		sh.Groups.CancelUndelivered(g, b, i)
+		g.Leases.CancelUndelivered(b, i)
 	}
 	return errs.OK, nil
 }

@@ -53,9 +53,9 @@ func Prepare(sh *shard.Shard, c *proto.Prepare, _ *proto.Result) {
 	if !c.Restore {
 		keyed.Prepare(sh.Groups, c)
 	} else if g, _ := sh.Groups.Find(c.Topic, c.Group); g != nil {
-		sh.Groups.Fold(g)
-		sh.Groups.Audit(g).CatchUp()
-		sh.Groups.Admit(g, 0)
-		sh.Groups.Reconfigured(g)
+		g.Fold()
+		g.Audit().CatchUp()
+		g.Deployments.Admit(0)
+		g.Reconfigured()
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/groups/backlog"
 	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/internal/groups/life"
 	"tercet.dev/tercet/engine/internal/messages/delay"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/shard"
@@ -34,7 +35,7 @@ func peek(sh *shard.Shard, r query.Peek, now int64) (p messagePage, _ error) {
 		deployed = g.DeploymentOrDefault(deployed)
 	}
 	dep := proto.Deployment(deployed)
-	open := g == nil || !g.Paused() && gs.HasRoomAt(g, now)
+	open := g == nil || !g.Paused() && g.Leases.HasRoomAt(now)
 	room := func() bool { return open && len(p.Messages) < limit }
 	search := backlog.NewSearch(gs, g, peekSkipsMax, now)
 	fresh := func(off uint64) (*block.Block, uint32, error) {
@@ -47,7 +48,7 @@ func peek(sh *shard.Shard, r query.Peek, now int64) (p messagePage, _ error) {
 		return gs.Topics.FirstLive(t, nil, off, now, false)
 	}
 	held := false
-	if dep == 0 && g != nil && g.Behind() > 0 {
+	if dep == 0 && g != nil && g.Cursors.Behind() > 0 {
 		for from := uint64(0); room() && !held; from++ {
 			b, i, err := backlog.FirstSkipped(gs, g, from, now)
 			if err != nil {
@@ -78,13 +79,13 @@ func peek(sh *shard.Shard, r query.Peek, now int64) (p messagePage, _ error) {
 	if g == nil || g.Paused() || len(p.Messages) == limit || !open && gs.Store.Level >= feature.Level3 {
 		return p, nil
 	}
-	for _, x := range g.DueRetries(dep, limit-len(p.Messages), now) {
-		l := g.Find(x.Off)
+	for _, x := range g.At(now).DueRetries(dep, limit-len(p.Messages)) {
+		l := g.Unacked.Find(x.Off)
 		b, i, err := gs.Topics.BlockAt(t, g.BlockHint(), x.Off)
 		if err != nil {
 			return p, err
 		}
-		d := gs.RedeliveryIn(b, i, g, l)
+		d := g.Leases.DeliveryIn(b, i, l)
 		d.Receipt.Epoch, d.Count, d.LeaseUntil = 0, l.Count()+1, gs.Store.Stamp.Wall
 		p.Messages = append(p.Messages, d)
 		p.sizes = append(p.sizes, b.SizeOf(i))
@@ -103,7 +104,7 @@ func matchesMetadata(f *proto.MessageFilter, g *group.Group, b *block.Block, i u
 	case g == nil:
 		return f.State == proto.StateReady
 	}
-	state, _ := g.StateOf(b.Base+uint64(i), b.Dep(i), now)
+	state, _ := g.At(now).StateOf(b.Base+uint64(i), b.Dep(i))
 	return state == f.State
 }
 
@@ -119,13 +120,13 @@ func listDeadLetters(sh *shard.Shard, r query.DeadLetters, now int64) (p deadLet
 		return p, err
 	}
 	gs := sh.Groups
-	offs, next, err := gs.SelectDeadLetters(g, &r.Filter, r.From, pageSize(r.Max), now)
+	offs, next, err := g.At(now).DeadLetters(&r.Filter, r.From, pageSize(r.Max))
 	if err != nil {
 		return p, err
 	}
 	for _, off := range offs {
-		v, _ := g.View(off, g.Find(off), now)
-		if r.Deployment == settings.Unpinned && (len(p.parked) > 0 || !g.Unpushed(v.Dep())) {
+		v, _ := g.At(now).View(off, g.Unacked.Find(off))
+		if r.Deployment == settings.Unpinned && (len(p.parked) > 0 || !g.Deployments.Unpushed(v.Dep())) {
 			continue
 		}
 		d, size, err := unackedDelivery(gs, g, off, &v)
@@ -135,7 +136,7 @@ func listDeadLetters(sh *shard.Shard, r query.DeadLetters, now int64) (p deadLet
 		d.Count = v.Count()
 		p.Messages = append(p.Messages, d)
 		p.parked = append(p.parked, proto.ParkedMessage{ParkedAt: gs.Store.WallWhen(v.Deadline()), Reason: v.Reason(),
-			Error: g.LastError(off, &v), FirstError: g.FirstError(off, &v)})
+			Error: g.Unacked.LastError(off, &v), FirstError: g.Unacked.FirstError(off, &v)})
 		p.sizes = append(p.sizes, size)
 	}
 	p.Next = next
@@ -143,12 +144,12 @@ func listDeadLetters(sh *shard.Shard, r query.DeadLetters, now int64) (p deadLet
 }
 
 // unackedDelivery returns the Delivery of a message in the unacknowledged set, and an estimate of its size.
-func unackedDelivery(gs *group.Set, g *group.Group, off uint64, l *group.Lease) (proto.Delivery, uint64, error) {
+func unackedDelivery(gs *group.Set, g *group.Group, off uint64, l *life.Message) (proto.Delivery, uint64, error) {
 	b, i, err := gs.Topics.BlockAt(g.Topic, nil, off)
 	if err != nil {
 		return proto.Delivery{}, 0, err
 	}
-	d := gs.RedeliveryIn(b, i, g, l)
+	d := g.Leases.DeliveryIn(b, i, l)
 	if l.Expiry() != order.Never {
 		d.ExpiresAt = gs.Store.WallAt(l.Expiry())
 	}
@@ -173,8 +174,8 @@ func countDelayed(sh *shard.Shard, r query.DelayedCount, now int64) (query.Count
 	dep := proto.Deployment(r.Deployment)
 	matches := func(run *block.RefRun) bool { return run.Dep == dep }
 	if g != nil {
-		selected := g.Selects(r.Deployment)
-		matches = func(run *block.RefRun) bool { return selected(run.Dep) && !g.SetsAsideDelayed(run) }
+		selected := g.Deployments.Selects(r.Deployment)
+		matches = func(run *block.RefRun) bool { return selected(run.Dep) && !g.Deployments.SetsAsideDelayed(run) }
 	}
 	count, next, err := sh.Delays.CountDelayed(t, matches, r.From, now)
 	return query.Count{Count: count, Next: next}, err

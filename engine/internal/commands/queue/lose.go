@@ -24,7 +24,7 @@ func Lose(sh *shard.Shard, c *proto.Lose, res *proto.Result) error {
 	groups := group.Of(t).ByInc
 	incs := order.SortedKeys(groups)
 	for _, inc := range incs {
-		gs.Fold(groups[inc])
+		groups[inc].Fold()
 	}
 	for _, id := range c.IDs {
 		b, i, err := sh.Topics.ByID(t, id)
@@ -47,13 +47,13 @@ func Lose(sh *shard.Shard, c *proto.Lose, res *proto.Result) error {
 		off := b.Base + uint64(i)
 		for _, inc := range incs {
 			g := groups[inc]
-			gs.Audit(g).BeforeRemove(b, i, proto.LostDamaged)
-			if l := g.Find(off); l != nil {
-				g.RemoveAsLost(off, l, proto.LostDamaged)
+			g.Losses.BeforeRemove(b, i, proto.LostDamaged)
+			if l := g.Unacked.Find(off); l != nil {
+				g.Leases.Remove(off, l, proto.LostDamaged)
 				gs.Store.DirtyBytes.Add(24)
 			}
 		}
-		gs.Deleting(t, b, i)
+		group.Deleting(t, b, i)
 		if err := gs.RemoveEntry(t, b, i); err != nil {
 			return err
 		}
@@ -62,9 +62,7 @@ func Lose(sh *shard.Shard, c *proto.Lose, res *proto.Result) error {
 	for _, inc := range incs {
 		if g := groups[inc]; res.Count > 0 {
 			g.RaiseVersion()
-			if g.HasWaiters() {
-				gs.RecheckWaiters(g)
-			}
+			g.Polls.RecheckIfAny()
 		}
 	}
 	return nil
@@ -81,7 +79,7 @@ func loseDelayed(sh *shard.Shard, t *topic.Topic, id proto.MessageID) (bool, err
 		return false, err
 	}
 	for _, g := range group.Of(t).ByInc { // the order does not affect the state
-		g.Lose(proto.LostDamaged, 1)
+		g.Losses.Add(proto.LostDamaged, 1)
 	}
 	return true, nil
 }

@@ -3,6 +3,7 @@ package queue
 import (
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/internal/groups/life"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/query"
@@ -22,9 +23,9 @@ func MarkAnnounced(sh *shard.Shard, c *proto.Announced, res *proto.Result) {
 		return
 	}
 	g.RaiseVersion()
-	sh.Groups.Enter(g, c.Kind())
+	g.Enter(c.Kind())
 	for _, r := range c.Receipts {
-		g.MarkAnnounced(r)
+		g.DeadLetters.MarkAnnounced(r)
 		sh.Groups.Pager.Trim()
 	}
 	sh.Store.DirtyBytes.Add(int64(24 * len(c.Receipts)))
@@ -33,7 +34,7 @@ func MarkAnnounced(sh *shard.Shard, c *proto.Announced, res *proto.Result) {
 // listAnnouncing lists the groups that may have unannounced dead letters.
 func listAnnouncing(sh *shard.Shard, r query.AnnouncingGroups, now int64) (p query.GroupScan, _ error) {
 	for _, g := range sh.Groups.Announcing() {
-		if g.Inc < r.From || g.Unannounced() == 0 && !g.NeedsFold(now) {
+		if g.Inc < r.From || g.Unacked.Unannounced() == 0 && !g.Unacked.NeedsFold(now) {
 			continue
 		}
 		if len(p.Groups) == pageSize(r.Max) {
@@ -46,7 +47,7 @@ func listAnnouncing(sh *shard.Shard, r query.AnnouncingGroups, now int64) (p que
 }
 
 func announcingInfo(g *group.Group) proto.GroupInfo {
-	return proto.GroupInfo{Topic: g.Topic.Name, Name: g.Name, Incarnation: g.Inc, Parked: g.Unannounced(),
+	return proto.GroupInfo{Topic: g.Topic.Name, Name: g.Name, Incarnation: g.Inc, Parked: g.Unacked.Unannounced(),
 		Settings: proto.GroupSettings{Extra: g.Settings.Extra}}
 }
 
@@ -59,7 +60,7 @@ func listUnannounced(sh *shard.Shard, r query.Unannounced, _ int64) (p query.Una
 	}
 	p.Group = new(announcingInfo(g))
 	var total uint64
-	g.EachUnannounced(r.From, func(off uint64, l *group.Lease) bool {
+	g.Unacked.EachUnannounced(r.From, func(off uint64, l *life.Message) bool {
 		if len(p.Parked) == pageSize(r.Max) || total >= proto.AnswerBytes {
 			p.Next = off
 			return false
@@ -71,7 +72,7 @@ func listUnannounced(sh *shard.Shard, r query.Unannounced, _ int64) (p query.Una
 		total += proto.RecordSize(size)
 		d.Count, d.Receipt.Group, d.Receipt.Offset, d.Receipt.Epoch = l.Count(), g.Inc, off, l.Epoch()
 		p.Parked = append(p.Parked, proto.ParkedMessage{
-			Delivery: d, ParkedAt: sh.Store.WallWhen(l.Deadline()), Reason: l.Reason(), Error: g.LastError(off, l)})
+			Delivery: d, ParkedAt: sh.Store.WallWhen(l.Deadline()), Reason: l.Reason(), Error: g.Unacked.LastError(off, l)})
 		return err == nil
 	})
 	return p, err

@@ -27,8 +27,8 @@ func countOverlap(sh *shard.Shard, r query.Overlap, now int64) (p query.Count, e
 		return c.deadLetters(r.From)
 	case r.From > 0:
 		return c.stored(r.From)
-	case c.group != nil && !c.group.SetsAside(c.only):
-		p, err = c.stored(min(c.group.NearestCursor(), c.group.Tally(new(proto.GroupInfo), r.Deployment, now)))
+	case c.group != nil && !c.group.Deployments.SetsAside(c.only):
+		p, err = c.stored(min(c.group.Cursors.Nearest(), c.group.At(now).Tally(new(proto.GroupInfo), r.Deployment)))
 	case c.group != nil || !r.FromEnd:
 		p, err = c.stored(0)
 	}
@@ -57,7 +57,7 @@ func (c *comparison) state(g *group.Group, off, dep uint64) proto.MessageState {
 	if g == nil {
 		return proto.StateReady
 	}
-	state, _ := g.StateOf(off, dep, c.now)
+	state, _ := g.At(c.now).StateOf(off, dep)
 	return state
 }
 
@@ -99,10 +99,10 @@ func (c *comparison) stored(off uint64) (p query.Count, err error) {
 }
 
 func (c *comparison) deadLetters(from uint64) (query.Count, error) {
-	offs, next, err := c.sh.Groups.SelectDeadLetters(c.group, &proto.ParkedFilter{}, from, query.PageMax, c.now)
+	offs, next, err := c.group.At(c.now).DeadLetters(&proto.ParkedFilter{}, from, query.PageMax)
 	p := query.Count{Next: next}
 	for _, off := range offs {
-		if c.handled(off, c.group.Find(off).Dep()) {
+		if c.handled(off, c.group.Unacked.Find(off).Dep()) {
 			p.Count++
 		}
 	}
@@ -120,15 +120,15 @@ func (c *comparison) delayed() (n uint64, err error) {
 
 // redriven examines the first retries that have outlived their messages, which stored does not see.
 func (c *comparison) redriven() (n uint64, _ error) {
-	if c.group == nil || len(c.group.Retained) == 0 {
+	if c.group == nil || len(c.group.Unacked.Retained()) == 0 {
 		return 0, nil
 	}
-	for _, retry := range c.group.DueRetries(c.only, query.PageMax, c.now) {
+	for _, retry := range c.group.At(c.now).DueRetries(c.only, query.PageMax) {
 		b, i, err := c.sh.Topics.FirstLive(c.topic, nil, retry.Off, c.now, false)
 		if err != nil {
 			return n, err
 		}
-		if (b == nil || b.Base+uint64(i) != retry.Off) && c.handled(retry.Off, c.group.Find(retry.Off).Dep()) {
+		if (b == nil || b.Base+uint64(i) != retry.Off) && c.handled(retry.Off, c.group.Unacked.Find(retry.Off).Dep()) {
 			n++
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"tercet.dev/tercet/engine/internal/groups/backlog"
 	"tercet.dev/tercet/engine/internal/groups/group"
 	"tercet.dev/tercet/engine/internal/groups/keyed"
+	"tercet.dev/tercet/engine/internal/groups/life"
 	"tercet.dev/tercet/engine/internal/groups/waiter"
 	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/order"
@@ -48,14 +49,14 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 		return nil
 	}
 	g.RaiseVersion()
-	g.NoteReceive(v.By)
+	g.Polls.NoteReceive(v.By)
 	now := sh.Store.Stamp.Cluster
-	sh.Groups.Enter(g, proto.CmdReceive)
+	g.Enter(proto.CmdReceive)
 	var err error
-	room := min(v.Max, g.Tokens(now))
+	room := min(v.Max, g.Rates.Tokens(now))
 	most := g.Concurrency(v.MaxConcurrency)
 	if most > 0 {
-		room = min(room, most-g.Inflight())
+		room = min(room, most-g.Unacked.Inflight())
 	}
 	if g.Paused() {
 		room = 0
@@ -63,12 +64,12 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	if len(v.Deployment) == 0 && g.Settings.Deployment != "" {
 		v.Deployment = []byte(g.Settings.Deployment)
 	}
-	sh.Groups.Admit(g, sh.Topics.DeploymentOf(v.Deployment))
-	if g.CleaningUp() {
+	g.Deployments.Admit(sh.Topics.DeploymentOf(v.Deployment))
+	if g.Cleanup.Active() {
 		endEmpty(sh.Groups, g, &v, res, true)
 		return nil
 	}
-	skips, mayDeliver := sh.Groups.SkipBudgetOf(g), room > 0
+	skips, mayDeliver := g.SkipBudget(), room > 0
 	bytes := proto.ReplyBudget{Left: proto.AnswerBytes}
 	if v.Max <= limits.ReceiveMessagesMax {
 		bytes.Left = proto.SmallBatchBytesMax
@@ -88,23 +89,23 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	}
 	held := false
 	var left backlog.SkippedIterator
-	for g.Behind() > 0 && !held && len(ds) < room && sh.Groups.HasRoom(g) {
+	for g.Cursors.Behind() > 0 && !held && len(ds) < room && g.Leases.HasRoom() {
 		b, i, err := left.Next(sh.Groups, g, now)
 		if err != nil {
 			return err
 		}
-		g.AdvanceSkipped(b, i)
+		g.Deployments.AdvanceSkipped(b, i)
 		if b == nil {
 			break
 		}
 		held = g.Held(b, i) > now || !bytes.Charge(b.SizeOf(i), !bytes.NonEmpty)
 		if !held {
-			g.PassSkipped(b, i)
-			ds = sh.Groups.DeliverNew(ds, g, b, i, v.Visibility)
+			g.Deployments.PassSkipped(b, i)
+			ds = g.Leases.DeliverNew(ds, b, i, v.Visibility)
 		}
 	}
-	for !held && len(ds) < room && sh.Groups.HasRoom(g) && skips.Received > 0 {
-		b, i, err := g.AtCursor(sh.Topics, now)
+	for !held && len(ds) < room && g.Leases.HasRoom() && skips.Received > 0 {
+		b, i, err := g.AtCursor(now)
 		if err != nil {
 			return err
 		}
@@ -112,7 +113,7 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 			break
 		}
 		off := b.Base + uint64(i)
-		if n := g.Skips(b, i); n > 0 {
+		if n := g.Cursors.Skips(b, i); n > 0 {
 			g.PassMessages(b, i+n)
 			skips.Runs--
 			if skips.Runs == 0 {
@@ -120,9 +121,9 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 			}
 			continue
 		}
-		known := g.Ahead() > 0 && g.Find(off) != nil
-		if !proto.Less(g.LastID(), b.StreamOf(i)) { // XGROUP SETID moved the group's position past this message
-			g.Skip(b, i, now)
+		known := g.Unacked.Ahead() > 0 && g.Unacked.Find(off) != nil
+		if !proto.Less(g.Cursors.LastID(), b.StreamOf(i)) { // XGROUP SETID moved the group's position past this message
+			g.Losses.Skip(b, i, now)
 			g.Advance(off + 1)
 			continue
 		}
@@ -134,33 +135,31 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 			skips.Received--
 			continue // already delivered by a receive by ID
 		}
-		ds = sh.Groups.DeliverNew(ds, g, b, i, v.Visibility)
+		ds = g.Leases.DeliverNew(ds, b, i, v.Visibility)
 	}
-	if ds, err = appendRetries(sh.Groups, g, &v, ds, room, &bytes, &skips, g.Retry); err != nil {
+	if ds, err = appendRetries(sh.Groups, g, &v, ds, room, &bytes, &skips, g.Unacked.Retry); err != nil {
 		return err
 	}
 	sh.Deliveries = ds[:0]
-	early := sh.Groups.EndSkips(g, skips)
-	if g.HasWaiters() {
-		sh.Groups.RecheckWaiters(g) // the group's long polls must be rechecked when the new leases end
-	}
+	early := g.EndSkips(skips)
+	g.Polls.RecheckIfAny() // the group's long polls must be rechecked when the new leases end
 	if len(ds) > 0 {
 		res.Deliveries, res.Revision = slices.Clone(ds), seal.Epoch
-		sh.Groups.FinishReceive(g, ds, v.By)
+		g.Leases.FinishReceive(ds, v.By)
 		sh.Store.DirtyBytes.Add(int64(48 * len(ds)))
 		return nil
 	}
 	switch {
 	case g.Paused():
-	case most > 0 && g.Inflight() >= most:
-		res.Code, res.Inflight, res.Count = errs.ConcurrencyLimit, g.Inflight(), int64(most)
-	case !sh.Groups.HasRoom(g):
-		res.Code, res.Inflight = errs.UnsettledLimit, g.Inflight()
+	case most > 0 && g.Unacked.Inflight() >= most:
+		res.Code, res.Inflight, res.Count = errs.ConcurrencyLimit, g.Unacked.Inflight(), int64(most)
+	case !g.Leases.HasRoom():
+		res.Code, res.Inflight = errs.UnsettledLimit, g.Unacked.Inflight()
 	}
 	if res.Code != errs.OK {
-		at := g.NextRoom()
-		if sh.Store.Level < feature.Level3 {
-			at = g.NextEvent()
+		at := g.Unacked.NextRoom()
+		if !g.Rules().PagesChunks {
+			at = g.Unacked.NextEvent()
 		}
 		if at != order.Never {
 			res.RetryAfter = time.Duration(max(at-now, 0)) * time.Millisecond
@@ -188,53 +187,53 @@ func hasGroup(t *topic.Topic, name []byte) bool {
 func receiveDeployment(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Delivery, room int, bytes *proto.ReplyBudget,
 	skips *group.SkipBudget, res *proto.Result) ([]proto.Delivery, error) {
 	now, dep := gs.Store.Stamp.Cluster, gs.Topics.DeploymentOf(v.Deployment)
-	p, code, err := gs.Partition(g, dep)
+	p, code, err := g.Deployments.Cursor(dep)
 	if code != errs.OK || err != nil {
 		res.Code = code
 		return ds, err
 	}
-	for len(ds) < room && gs.HasRoom(g) && skips.Received > 0 {
-		b, i, after, err := gs.UnreadOf(g, dep, 0, now)
+	for len(ds) < room && g.Leases.HasRoom() && skips.Received > 0 {
+		b, i, after, err := g.Deployments.Unread(dep, 0, now)
 		if err != nil {
 			return ds, err
 		}
 		if b == nil {
-			g.Pass(dep, p, g.Topic.Next())
+			g.Deployments.Pass(dep, p, g.Topic.Next())
 			break
 		}
 		off := b.Base + uint64(i)
-		known, skipped := g.Find(off) != nil, !proto.Less(after, b.StreamOf(i))
+		known, skipped := g.Unacked.Find(off) != nil, !proto.Less(after, b.StreamOf(i))
 		if !known && !skipped && (g.Held(b, i) > now || !bytes.Charge(b.SizeOf(i), !bytes.NonEmpty)) {
 			break
 		}
 		if skipped {
-			g.Skip(b, i, now)
+			g.Losses.Skip(b, i, now)
 		}
-		g.Pass(dep, p, off+1)
+		g.Deployments.Pass(dep, p, off+1)
 		if known || skipped {
 			skips.Received--
 			continue
 		}
-		ds = gs.DeliverNew(ds, g, b, i, v.Visibility)
+		ds = g.Leases.DeliverNew(ds, b, i, v.Visibility)
 	}
-	if gs.Store.Level >= feature.Level2 {
-		if err := backlog.FollowDeploymentCursors(gs.Topics, g, now); err != nil {
+	if g.Rules().FollowsOtherCursors {
+		if err := backlog.FollowDeploymentCursors(g, now); err != nil {
 			return ds, err
 		}
 	}
-	return appendRetries(gs, g, v, ds, room, bytes, skips, func() (uint64, *group.Lease) { return g.RetryOf(dep) })
+	return appendRetries(gs, g, v, ds, room, bytes, skips, func() (uint64, *life.Message) { return g.Unacked.RetryOf(dep) })
 }
 
 // appendRetries appends redeliveries to ds, in the order that next returns them.
 func appendRetries(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Delivery, room int, bytes *proto.ReplyBudget,
-	skips *group.SkipBudget, next func() (uint64, *group.Lease)) ([]proto.Delivery, error) {
-	for oneLast, fits, b := false, true, g.BlockHint(); fits && skips.Removed > 0 && len(ds) < room && gs.HasRoomForRetry(g); {
+	skips *group.SkipBudget, next func() (uint64, *life.Message)) ([]proto.Delivery, error) {
+	for oneLast, fits, b := false, true, g.BlockHint(); fits && skips.Removed > 0 && len(ds) < room && g.Leases.HasRoomForRetry(); {
 		off, l := next()
 		if l == nil {
 			break
 		}
 		if g.Topic.Removed(off) {
-			g.RemoveAsLost(off, l, proto.LostRemoved)
+			g.Leases.Remove(off, l, proto.LostRemoved)
 			skips.Removed--
 			continue
 		}
@@ -242,7 +241,7 @@ func appendRetries(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []pro
 		if b, _, err = gs.Topics.BlockAt(g.Topic, b, off); err != nil {
 			return ds, err
 		}
-		ds, fits = gs.DeliverAgain(ds, g, v, b, off, l, bytes, &oneLast)
+		ds, fits = g.Leases.DeliverAgain(ds, v, b, off, l, bytes, &oneLast)
 	}
 	return ds, nil
 }
@@ -271,7 +270,7 @@ func Hold(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) error {
 	}
 	if len(res.Deliveries) > 0 {
 		r := res.Deliveries[0].Receipt
-		group.Of(sh.Topics.ByInc[r.Topic]).ByInc[r.Group].ExemptHold(r.Offset)
+		group.Of(sh.Topics.ByInc[r.Topic]).ByInc[r.Group].Leases.ExemptHold(r.Offset)
 	}
 	return err
 }
@@ -293,7 +292,7 @@ func receiveMessage(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) 
 	}
 	b, i, err := sh.Topics.ByID(t, v.ID)
 	if err == nil && (b == nil || b.Expiry(i) <= now) {
-		b, i, err = sh.Groups.ExpiredRouted(group.Of(t).ByName[string(v.Group)], v.ID, now)
+		b, i, err = group.FindRouted(group.Of(t).ByName[string(v.Group)], v.ID, now)
 	}
 	if err != nil {
 		return err
@@ -318,9 +317,9 @@ func receiveMessage(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) 
 		return nil
 	}
 	g.RaiseVersion()
-	sh.Groups.Enter(g, proto.CmdReceiveID)
-	sh.Groups.Admit(g, b.Dep(i))
-	if g.CleaningUp() {
+	g.Enter(proto.CmdReceiveID)
+	g.Deployments.Admit(b.Dep(i))
+	if g.Cleanup.Active() {
 		res.Code, res.Next = errs.Overloaded, 1
 		return nil
 	}
@@ -332,38 +331,36 @@ func receiveMessage(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) 
 	}
 	admitted := !byKey || keyed.Admits(sh.Groups, g, b, i)
 	off := b.Base + uint64(i)
-	l := g.Find(off)
+	l := g.Unacked.Find(off)
 	wait := func(code errs.Code, until int64) {
 		res.Code = code
 		res.RetryAfter = time.Duration(until-now) * time.Millisecond
 	}
-	if l == nil && !byKey && sh.Store.Level >= feature.Level2 && !g.Passed(off, b.Dep(i)) && g.Unacked() >= sh.Groups.UnackedLimit(g) {
-		if err := backlog.SkipDeliveredByID(sh.Groups, g, b.Dep(i), now); err != nil {
+	if l == nil && !byKey && g.Rules().FollowsOtherCursors && !g.Cursors.Passed(off, b.Dep(i)) && g.Unacked.Held() >= g.Leases.Limit() {
+		if err := backlog.SkipDeliveredByID(g, b.Dep(i), now); err != nil {
 			return err
 		}
 	}
-	nextToken := max(g.NextToken(), g.NextKeyToken(b.Key(i).ID()))
+	nextToken := max(g.Rates.NextToken(), g.Rates.NextKeyToken(b.Key(i).ID()))
 	most := g.Concurrency(v.MaxConcurrency)
 	switch {
-	case l == nil && g.Passed(off, b.Dep(i)), l != nil && (l.State() == group.AckedAhead || l.Cancelled()):
+	case l == nil && g.Cursors.Passed(off, b.Dep(i)), l != nil && (l.State() == life.Finished || l.Cancelled()):
 		res.Code = errs.AlreadyAcknowledged
 		return nil
-	case l != nil && l.State() == group.DeadLetter:
+	case l != nil && l.DeadLetter():
 		res.Code = errs.Parked
 		return nil
-	case l != nil && l.State() == group.Leased && l.Routed() && l.Deadline() > now:
-		g.TakeOver(off, l, now, v.Visibility)
+	case l != nil && l.Routed() && l.Deadline() > now:
+		g.Leases.TakeOver(off, l, v.Visibility)
 		res.Code = errs.OK
-		res.Deliveries = []proto.Delivery{sh.Groups.RedeliveryIn(b, i, g, l)}
+		res.Deliveries = []proto.Delivery{g.Leases.DeliveryIn(b, i, l)}
 		sh.Groups.Past.RecordConsumer(res.Deliveries, v.By)
-		if g.HasWaiters() {
-			sh.Groups.RecheckWaiters(g)
-		}
+		g.Polls.RecheckIfAny()
 		return nil
 	case g.Paused():
 		res.Code = errs.Paused
 		return nil
-	case l != nil && l.State() == group.Leased && l.Deadline() > now:
+	case l != nil && l.HasLease() && l.Deadline() > now:
 		wait(errs.LeasedElsewhere, l.Deadline())
 		return nil
 	case l != nil && l.Coalesced() && l.Due() > now:
@@ -375,36 +372,28 @@ func receiveMessage(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) 
 	case l == nil && g.Held(b, i) > now:
 		wait(errs.NotYetVisible, g.Held(b, i))
 		return nil
-	case most > 0 && g.Inflight() >= most:
-		res.Code, res.Inflight, res.Count = errs.ConcurrencyLimit, g.Inflight(), int64(most)
+	case most > 0 && g.Unacked.Inflight() >= most:
+		res.Code, res.Inflight, res.Count = errs.ConcurrencyLimit, g.Unacked.Inflight(), int64(most)
 		return nil
 	case !admitted:
 		res.Code = errs.KeyBusy
 		return nil
-	case l == nil && !sh.Groups.HasRoomByID(g), !sh.Groups.HasRoomForRetry(g):
-		res.Code, res.Inflight = errs.UnsettledLimit, g.Inflight()
+	case l == nil && !g.Leases.HasRoomByID(), !g.Leases.HasRoomForRetry():
+		res.Code, res.Inflight = errs.UnsettledLimit, g.Unacked.Inflight()
 		return nil
 	case nextToken > now:
 		wait(errs.DeliveryRateLimit, nextToken)
 		return nil
-	case l == nil:
-		l = g.StartFirstLease(b, i, now, v.Visibility)
-	default:
-		g.StartLease(off, l, now, v.Visibility)
 	}
-	if g.HasWaiters() {
-		sh.Groups.RecheckWaiters(g)
-	}
+	l, res.Code = g.Leases.Start(b, i, l, v.Visibility)
+	g.Polls.RecheckIfAny()
 	sh.Store.DirtyBytes.Add(48)
-	if key := b.Key(i); key.Coalesces() {
-		if res.Code = sh.Groups.ClaimKey(g, off, l, key.ID()); res.Code != errs.OK {
-			return nil
-		}
+	if res.Code != errs.OK {
+		return nil
 	}
-	res.Code = errs.OK
-	res.Deliveries = []proto.Delivery{sh.Groups.RedeliveryIn(b, i, g, l)}
-	sh.Groups.FinishReceive(g, res.Deliveries, v.By)
-	sh.Groups.TakeKeyToken(g, b.Key(i).ID())
+	res.Deliveries = []proto.Delivery{g.Leases.DeliveryIn(b, i, l)}
+	g.Leases.FinishReceive(res.Deliveries, v.By)
+	g.Rates.TakeKey(b.Key(i).ID())
 	return nil
 }
 
@@ -432,11 +421,11 @@ func Settle(gs *group.Set, r *proto.Reader, res *proto.Result) error {
 		g = group.Of(t).ByName[string(v.Group)]
 	}
 	res.Codes = make([]errs.Code, v.Count)
-	overdue := g != nil && gs.Overdue(g, gs.Store.Stamp.Cluster)
+	overdue := g != nil && g.Overdue(gs.Store.Stamp.Cluster)
 	if g != nil {
 		g.RaiseVersion()
 		if !overdue {
-			gs.Fold(g)
+			g.Fold()
 		}
 	}
 	for i := range res.Codes {
@@ -446,7 +435,7 @@ func Settle(gs *group.Set, r *proto.Reader, res *proto.Result) error {
 			continue
 		}
 		if overdue {
-			gs.FoldForSettle(g, rc.Offset, v.Reason)
+			g.Leases.FoldForSettle(rc.Offset, v.Reason)
 		}
 		code, err := settle(gs, g, rc, &v, res)
 		if err != nil {
@@ -455,8 +444,8 @@ func Settle(gs *group.Set, r *proto.Reader, res *proto.Result) error {
 		res.Codes[i] = code
 	}
 	gs.Store.DirtyBytes.Add(int64(24 * len(res.Codes)))
-	if g != nil && g.HasWaiters() {
-		gs.RecheckWaiters(g)
+	if g != nil && g.Polls.Any() {
+		g.Polls.Recheck()
 	}
 	return nil
 }
@@ -466,69 +455,64 @@ func settle(gs *group.Set, g *group.Group, rc proto.Receipt, v *proto.SettleView
 	if rc.Epoch == 0 {
 		return errs.LeaseExpired, nil
 	}
-	l := g.Find(rc.Offset)
+	l := g.Unacked.Find(rc.Offset)
 	postpones := v.Op == proto.Postpone || v.Op == proto.Reject && v.Visibility > limits.VisibilityMax.Milliseconds()
 	releases := v.Op == proto.Release || v.Op == proto.Reject || postpones || v.Op == proto.HandOff || v.Visibility == 0
 	switch {
-	case l == nil || l.State() == group.AckedAhead, len(v.Deployment) > 0 && l.Dep() != gs.Topics.DeploymentOf(v.Deployment):
+	case l == nil || l.State() == life.Finished, len(v.Deployment) > 0 && l.Dep() != gs.Topics.DeploymentOf(v.Deployment):
 		return errs.MessageNotFound, nil
-	case gs.Audit(g).ExpiredForConsumers(rc.Offset, l):
+	case g.DeadLetters.ExpiredForConsumers(rc.Offset, l):
 		return errs.MessageNotFound, nil
 	case l.Epoch() != rc.Epoch:
 		return errs.NotHolder, nil
-	case l.AwaitsResult():
+	case l.State() == life.Unsettled:
 		if v.Op == proto.Reject {
 			res.Count++
 		}
-		return gs.SettleLate(g, rc.Offset, l, v), nil
-	case l.State() == group.Released || l.State() == group.DeadLetter:
+		return g.DeadLetters.SettleLate(rc.Offset, l, v), nil
+	case l.Released() || l.DeadLetter():
 		return errs.NotInFlight, nil
 	case l.Deadline() <= now:
 		return errs.LeaseExpired, nil
 	case l.Cancelled():
-		return gs.SettleCancelled(g, rc.Offset, l, v), nil
+		return g.Leases.SettleCancelled(rc.Offset, l, v), nil
 	case v.Op == proto.Snooze:
-		gs.Snooze(g, rc.Offset, l, now+v.Visibility)
-	case v.Op == proto.HandOff && v.Visibility > 0 && gs.Store.Level >= feature.Level10:
-		gs.HandOffUntil(g, rc.Offset, l, now+v.Visibility)
+		g.Leases.Snooze(rc.Offset, l, now+v.Visibility)
+	case v.Op == proto.HandOff && v.Visibility > 0 && g.Rules().HandOffHasDelay:
+		g.Leases.HandOffUntil(rc.Offset, l, now+v.Visibility)
 		res.Count++
 	case v.Op == proto.HandOff && l.Handoffs() < limits.HandoffsMax:
-		g.HandOff(rc.Offset, l, now)
+		g.Leases.HandOff(rc.Offset, l, now)
 		res.Count++
 	case v.Op == proto.Acknowledge || v.Op == proto.AcknowledgeCoalesced:
 		if coalesced := int64(l.Claims()) - 1; coalesced > int64(v.Coalesced) {
 			res.Count = coalesced
 			return errs.CoalescedPending, nil
 		}
-		holder := g.HoldsKey(rc.Offset, l)
-		g.Acknowledge(rc.Offset, l)
-		gs.NoteAcknowledged(g, rc.Offset)
-		if holder {
-			gs.Cover(g, rc.Offset)
-		}
+		g.Leases.Acknowledge(rc.Offset, l)
 	case v.Op == proto.Route:
-		g.AllowTakeOver(rc.Offset, l)
-	case v.Op == proto.TakeBack && gs.Store.Level >= feature.Level5:
-		g.TakeBack(rc.Offset, l, now+v.Visibility)
-		if v.Visibility > 0 && gs.Store.Level >= feature.Level6 {
-			g.RefundToken() // unreadable messages would otherwise use up the group's rate
+		g.Leases.Route(rc.Offset, l)
+	case v.Op == proto.TakeBack && g.Rules().TakeBackHasDelay:
+		g.Leases.TakeBack(rc.Offset, l, now+v.Visibility)
+		if v.Visibility > 0 && g.Rules().TakeBackRefundsToken {
+			g.Rates.Refund() // unreadable messages would otherwise use up the group's rate
 		}
 	case v.Op == proto.TakeBack:
-		g.TakeBack(rc.Offset, l, now)
-	case v.Op == proto.Reject && g.MayReject(rc.Offset, l):
-		gs.Reject(g, rc.Offset, l, v.Reason)
+		g.Leases.TakeBack(rc.Offset, l, now)
+	case v.Op == proto.Reject && g.DeadLetters.MayReject(rc.Offset, l):
+		g.DeadLetters.Reject(rc.Offset, l, v.Reason)
 		res.Count++
-	case releases && (!postpones || now+v.Visibility < l.Expiry() || g.Exhausted(l) || g.Topic.Removed(rc.Offset)):
-		gs.FailDelivery(g, rc.Offset, l, now+v.Visibility, v.Reason)
+	case releases && (!postpones || now+v.Visibility < l.Expiry() || g.DeadLetters.Exhausted(l) || g.Topic.Removed(rc.Offset)):
+		g.Leases.Fail(rc.Offset, l, now+v.Visibility, v.Reason)
 	case releases, l.Expiry() != order.Never && now+v.Visibility > l.Expiry() && !g.Topic.Removed(rc.Offset):
-		d, err := gs.Redelivery(g, rc.Offset, l)
+		d, err := g.Leases.Delivery(rc.Offset, l)
 		if err != nil {
 			return errs.OK, err
 		}
 		res.ExpiresAt = d.ExpiresAt
 		return errs.ExtendPastExpiry, nil
 	default:
-		g.Extend(rc.Offset, l, now+v.Visibility)
+		g.Leases.Extend(rc.Offset, l, now+v.Visibility)
 	}
 	return errs.OK, nil
 }
@@ -547,8 +531,8 @@ func ChangeDeadLetters(sh *shard.Shard, r *proto.Reader, res *proto.Result) erro
 	}
 	g.RaiseVersion()
 	now, at := sh.Store.Stamp.Cluster, sh.Store.CommandTime().Cluster
-	sh.Groups.Enter(g, c.Kind())
-	offs, next, err := sh.Groups.SelectDeadLetters(g, &c.Filter, c.From, min(c.Max, limits.ParkedPerCommandMax), now)
+	g.Enter(c.Kind())
+	offs, next, err := g.At(now).DeadLetters(&c.Filter, c.From, min(c.Max, limits.ParkedPerCommandMax))
 	if err != nil {
 		return err
 	}
@@ -557,13 +541,13 @@ func ChangeDeadLetters(sh *shard.Shard, r *proto.Reader, res *proto.Result) erro
 		return nil
 	}
 	for _, off := range offs {
-		if l := g.Find(off); c.Op == proto.Redrive {
-			g.Redrive(off, l, at)
+		if l := g.Unacked.Find(off); c.Op == proto.Redrive {
+			g.DeadLetters.Redrive(off, l, at)
 		} else {
-			sh.Groups.DropDeadLetter(g, off, l)
+			g.DeadLetters.Drop(off, l)
 		}
 	}
 	sh.Store.DirtyBytes.Add(int64(24 * len(offs)))
-	sh.Groups.RecheckWaiters(g)
+	g.Polls.Recheck()
 	return nil
 }

@@ -40,7 +40,7 @@ func describeSeal(sh *shard.Shard, r query.Seal, now int64) (s seal.State, err e
 		if code != errs.OK {
 			return s, errs.Of(code)
 		}
-		return seal.State{Rates: new(g.Rates(now))}, nil
+		return seal.State{Rates: new(g.Rates.Describe(now))}, nil
 	}
 	stored, _ := sh.Documents.Seal([]byte(r.Topic))
 	s = seal.State{Epoch: stored.Epoch, Now: now, Held: make([]bool, len(r.Keys))}

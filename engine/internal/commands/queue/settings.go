@@ -41,7 +41,7 @@ func SetTopic(sh *shard.Shard, c *proto.TopicSet, res *proto.Result) {
 	sh.Topics.Configure(t, s)
 	if s != nil {
 		for _, g := range group.Of(t).Waiting {
-			sh.Groups.RecheckWaiters(g)
+			g.Polls.Recheck()
 		}
 	}
 }
@@ -85,7 +85,7 @@ func DeleteGroup(sh *shard.Shard, c *proto.GroupDelete, res *proto.Result) {
 // SetGroup applies a GroupSet command, which creates a group, moves its cursor or changes its settings. A seek keeps the dead letters.
 func SetGroup(sh *shard.Shard, c *proto.GroupSet, res *proto.Result) error {
 	if sh.Store.Level >= feature.Level7 && *c == (proto.GroupSet{Topic: c.Topic, Group: inventory.UnroutedGroup, Create: true}) {
-		res.Code = sh.Groups.CreateUnrouted(c.Topic) // each cell has its own, so a seal does not matter
+		res.Code = sh.Groups.Unrouted.Create(c.Topic) // each cell has its own, so a seal does not matter
 		return nil
 	}
 	if res.Code = sh.CheckManage(c.Topic); res.Code != errs.OK {
@@ -102,10 +102,10 @@ func SetGroup(sh *shard.Shard, c *proto.GroupSet, res *proto.Result) error {
 	if code != errs.OK {
 		return nil
 	}
-	sh.Groups.Enter(g, c.Kind())
+	g.Enter(c.Kind())
 	if created || c.Seek {
-		sh.Groups.FinishCleanup(g)
-		if err := sh.Groups.Seek(g, &c.Start, created); err != nil {
+		g.Cleanup.Finish()
+		if err := g.Seek(&c.Start, created); err != nil {
 			return err
 		}
 	}
@@ -125,7 +125,7 @@ func SetGroup(sh *shard.Shard, c *proto.GroupSet, res *proto.Result) error {
 			override = &l.Override
 		}
 		var err error
-		res.Code, err = sh.Groups.Configure(g, s, override, c.Seek)
+		res.Code, err = g.Configure(s, override, c.Seek)
 		if res.Code != errs.OK || err != nil {
 			return err
 		}
@@ -136,7 +136,7 @@ func SetGroup(sh *shard.Shard, c *proto.GroupSet, res *proto.Result) error {
 
 // reconsider rechecks a group's long polls after its position or settings have changed, which may have made messages deliverable.
 func reconsider(gs *group.Set, g *group.Group) {
-	gs.Reconfigured(g)
+	g.Reconfigured()
 	if g.Keyed() {
 		keyed.LookAhead(gs, g, false)
 	}
@@ -145,7 +145,7 @@ func reconsider(gs *group.Set, g *group.Group) {
 // OverrideGroup applies a GroupOverride command, which sets or removes the settings that push subscriptions ask for. A lower revision than
 // the group's is ignored.
 func OverrideGroup(sh *shard.Shard, c *proto.GroupOverride, res *proto.Result) error {
-	if sh.Store.Level < feature.Level4 || c.Settings != nil && !group.ValidOverride(sh.Store.Level, c.Settings) {
+	if sh.Store.Level < feature.Level4 || c.Settings != nil && !settings.ValidOverride(sh.Store.Level, c.Settings) {
 		res.Code = errs.BadRequest
 		return nil
 	}
@@ -155,7 +155,7 @@ func OverrideGroup(sh *shard.Shard, c *proto.GroupOverride, res *proto.Result) e
 		return nil
 	}
 	var err error
-	res.Code, err = sh.Groups.ApplyOverride(g, c, created)
+	res.Code, err = g.ApplyOverride(c, created)
 	reconsider(sh.Groups, g)
 	return err
 }

@@ -65,5 +65,5 @@ func OldestOffset(gs *group.Set, topic, groupName string, now int64) (_ uint64, 
 	g := group.Of(t).ByName[groupName]
 	now = max(now, gs.Store.Stamp.Cluster)
 	_, ready, err := backlog.ReadyOfAll(gs, g, now)
-	return min(ready, g.Next(), g.Tally(new(proto.GroupInfo), "", now)), err
+	return min(ready, g.Cursors.Next(), g.At(now).Tally(new(proto.GroupInfo), "")), err
 }

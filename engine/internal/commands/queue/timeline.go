@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/internal/groups/life"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/storage/store"
@@ -22,18 +23,18 @@ func findLease(sh *shard.Shard, r query.Lease, now int64) (res query.LeaseState,
 	} else if g == nil {
 		return res, nil
 	}
-	l := g.Find(r.Offset)
+	l := g.Unacked.Find(r.Offset)
 	if l == nil {
 		return res, nil
 	}
-	if v, there := g.View(r.Offset, l, now); there && v.AwaitsResult() {
+	if v, there := g.At(now).View(r.Offset, l); there && v.State() == life.Unsettled {
 		parked := proto.GroupTimeline{Group: g.Name, State: proto.StateParked, Count: v.Count(),
 			LeasedAt: sh.Store.WallAt(v.DeliveredAt()), LeasedUntil: sh.Store.WallAt(now)}
 		return query.LeaseState{Found: true, GroupTimeline: parked, Now: parked.LeasedUntil, Epoch: v.Epoch()}, nil
 	}
-	if l.State() == group.Leased {
+	if l.HasLease() {
 		if l.Deadline() > now {
-			res.Epoch, res.Exhausted = l.Epoch(), int64(l.Count()-l.Exempt()) > int64(r.MaxDeliveries)
+			res.Epoch, res.Exhausted = l.Epoch(), int64(l.Used()) > int64(r.MaxDeliveries)
 		}
 		state := proto.StateLeased
 		if l.Cancelled() {
@@ -66,7 +67,7 @@ func findTimeline(sh *shard.Shard, r query.Timeline, now int64) (a timelineResul
 	if b == nil && err == nil {
 		off, copied, err = sh.Topics.CopyOf(t, id)
 	}
-	copied = copied && err == nil && group.KeepsDeadLetter(t, off)
+	copied = copied && err == nil && group.Retains(t, off)
 	if copied {
 		b, i, err = sh.Topics.BlockAt(t, nil, off)
 	}
@@ -101,19 +102,19 @@ func findTimeline(sh *shard.Shard, r query.Timeline, now int64) (a timelineResul
 	until := now
 	for _, name := range order.SortedKeys(group.Of(t).ByName) {
 		g := group.Of(t).ByName[name]
-		state, l := g.StateOf(off, b.Dep(i), now)
+		state, l := g.At(now).StateOf(off, b.Dep(i))
 		if over && (!l.Retained() || l.Expiry() <= now) {
 			continue // the message has expired, and this group does not hold it as a dead letter
 		}
-		if l.Retained() && (over || l.State() != group.AckedAhead) {
+		if l.Retained() && (over || l.State() != life.Finished) {
 			until = max(until, l.Expiry())
 		}
-		s := proto.GroupTimeline{Group: name, State: state, Count: l.Count(), Error: g.LastError(off, &l), FirstError: g.FirstError(off, &l)}
+		s := proto.GroupTimeline{Group: name, State: state, Count: l.Count(), Error: g.Unacked.LastError(off, &l), FirstError: g.Unacked.FirstError(off, &l)}
 		if l.Count() > 0 {
 			s.LeasedAt = sh.Store.WallWhen(l.DeliveredAt())
 		}
-		if l.State() == group.Leased || l.State() == group.Released {
-			s.Consumer, s.By = g.Holder(l.Consumer()), sh.Groups.Past.By(g.Inc, off, l.Epoch())
+		if l.Pending() {
+			s.Consumer, s.By = g.Consumers.NameOf(l.Consumer()), sh.Groups.Past.By(g.Inc, off, l.Epoch())
 		}
 		switch state {
 		case proto.StateLeased:
@@ -132,10 +133,10 @@ func findTimeline(sh *shard.Shard, r query.Timeline, now int64) (a timelineResul
 				s.LeasedUntil = sh.Store.WallAt(l.Deadline())
 				break
 			}
-			_, s.Loss = g.Outcome(off, now)
+			_, s.Loss = g.Losses.Outcome(off, now)
 			if p := sh.Groups.Past.Slot(g.Inc, off); p.Group == g.Inc && p.Off == off && p.Until > 0 {
 				s.By = sh.Groups.Past.By(g.Inc, off, p.Epoch)
-				s.Count, s.Consumer, s.LeasedAt, s.LeasedUntil = p.Count, g.Holder(p.Consumer), sh.Store.WallWhen(p.Granted), sh.Store.WallWhen(p.Until)
+				s.Count, s.Consumer, s.LeasedAt, s.LeasedUntil = p.Count, g.Consumers.NameOf(p.Consumer), sh.Store.WallWhen(p.Granted), sh.Store.WallWhen(p.Until)
 			}
 		case proto.StateAny, proto.StateDelayed:
 		}
@@ -180,7 +181,7 @@ func findMessage(sh *shard.Shard, r query.Message, now int64) (a messageResult, 
 	other := func(dep uint64) bool { return r.Deployment != "" && dep != proto.Deployment(r.Deployment) }
 	b, i, err := sh.Topics.ByID(t, r.ID)
 	if err == nil && (b == nil || b.Expiry(i) <= now) {
-		b, i, err = sh.Groups.ExpiredRouted(group.Of(t).ByName[r.Group], r.ID, now)
+		b, i, err = group.FindRouted(group.Of(t).ByName[r.Group], r.ID, now)
 	}
 	if err != nil {
 		return a, err
@@ -193,9 +194,9 @@ func findMessage(sh *shard.Shard, r query.Message, now int64) (a messageResult, 
 		return refuse(errs.NotYetVisible, due)
 	}
 	off, g := b.Base+uint64(i), group.Of(t).ByName[r.Group]
-	state, l := proto.StateReady, group.Lease{}
+	state, l := proto.StateReady, life.Message{}
 	if g != nil {
-		state, l = g.StateOf(off, b.Dep(i), now)
+		state, l = g.At(now).StateOf(off, b.Dep(i))
 	}
 	count := l.Count() + 1
 	switch {

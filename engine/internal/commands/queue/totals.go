@@ -3,6 +3,7 @@ package queue
 import (
 	"tercet.dev/tercet/engine/internal/groups/backlog"
 	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/internal/groups/unacked"
 	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/proto"
 )
@@ -24,14 +25,14 @@ func AddTotals(ts *topic.Set, out *proto.Totals, incs []uint64) {
 		out.Delayed += t.Delayed()
 		lowest := t.Next()
 		for _, g := range group.Of(t).ByInc {
-			g.Fold(now, group.FoldAll)
-			lowest = min(lowest, max(g.Next(), t.First(), t.Gone()))
+			g.Unacked.Fold(now, unacked.FoldAll)
+			lowest = min(lowest, max(g.Cursors.Next(), t.First(), t.Gone()))
 			out.Ready += readyTotal(ts, g, now)
-			out.Inflight += uint64(g.Inflight())
-			out.Parked += uint64(g.DeadLetters())
-			requeued := g.Requeued()
+			out.Inflight += uint64(g.Unacked.Inflight())
+			out.Parked += uint64(g.Unacked.DeadLetters())
+			requeued := g.Unacked.Requeued()
 			out.Ready += uint64(requeued)
-			out.Waiting += uint64(max(g.Unacked()-g.Ahead()-g.Inflight()-requeued, 0))
+			out.Waiting += uint64(max(g.Unacked.Held()-g.Unacked.Ahead()-g.Unacked.Inflight()-requeued, 0))
 		}
 		if lowest == t.Next() || ts.Store.DB == nil {
 			continue

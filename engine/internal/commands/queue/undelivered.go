@@ -15,7 +15,7 @@ func groupLimit(sh *shard.Shard, r query.GroupLimit, now int64) (l query.Limit, 
 		return l, err
 	}
 	l.Group = &proto.GroupInfo{Topic: r.Topic, Name: g.Name, Settings: *proto.ResolveSettings(&g.Settings, 0), Layers: proto.CloneLayers(g.Override.Layers)}
-	if !sh.Groups.HasRoomAt(g, now) {
+	if !g.Leases.HasRoomAt(now) {
 		l.Refusal = &proto.Result{Code: errs.UnsettledLimit}
 	}
 	return l, nil

@@ -20,11 +20,11 @@ func applyAck(sh *shard.Shard, g *group.Group, c *proto.StreamAck, res *proto.Re
 	ackNothing(c, res)
 	removed := false
 	for i, id := range c.IDs {
-		off, l := g.FindAcknowledgeable(id, sh.Store.Stamp.Cluster)
+		off, l := g.Stream.Pending(sh.Store.Stamp.Cluster).FindAcknowledgeable(id)
 		if l == nil {
 			continue
 		}
-		sh.Groups.AcknowledgePending(g, off, l)
+		g.Stream.Acknowledge(off, l)
 		res.Count++
 		status := proto.StatusDeleted
 		if c.Delete {
@@ -45,14 +45,14 @@ func applyAck(sh *shard.Shard, g *group.Group, c *proto.StreamAck, res *proto.Re
 		sh.Keyspace.NotifyStream("xdel", c.Key)
 	}
 	sh.Store.DirtyBytes.Add(24 * res.Count)
-	recheckWaiters(sh.Groups, g)
+	g.Polls.RecheckIfAny()
 	return nil
 }
 
 func applyNack(sh *shard.Shard, g *group.Group, c *proto.StreamNack, res *proto.Result) error {
 	t, now, at := g.Topic, sh.Store.Stamp.Cluster, sh.Store.CommandTime().Cluster
 	for _, id := range c.IDs {
-		off, l := g.FindID(id, now)
+		off, l := g.Stream.Pending(now).Find(id)
 		if l == nil {
 			if !c.Force {
 				continue
@@ -61,14 +61,14 @@ func applyNack(sh *shard.Shard, g *group.Group, c *proto.StreamNack, res *proto.
 			if err != nil {
 				return err
 			}
-			if b == nil || !takesBack(sh.Groups, g) {
+			if b == nil || !takesBack(g) {
 				continue
 			}
 			off = b.Base + uint64(i)
-			if g.Find(off) != nil {
+			if g.Unacked.Find(off) != nil {
 				continue
 			}
-			l = sh.Groups.ForcePending(g, nil, b, i, 0)
+			l = g.Stream.ForcePending(0, b, i, 0)
 		} else if l.HeldByHTTP(at) {
 			continue
 		}
@@ -86,9 +86,9 @@ func applyNack(sh *shard.Shard, g *group.Group, c *proto.StreamNack, res *proto.
 		if c.Mode == proto.NackFatal {
 			why = proto.ParkRejected
 		}
-		sh.Groups.ReleasePending(g, off, l, count, why)
+		g.Stream.Nack(off, l, count, why)
 	}
 	sh.Store.DirtyBytes.Add(48 * res.Count)
-	recheckWaiters(sh.Groups, g)
+	g.Polls.RecheckIfAny()
 	return nil
 }

@@ -4,7 +4,9 @@ import (
 	"math"
 
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/internal/groups/consumer"
 	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/internal/groups/life"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
@@ -12,27 +14,27 @@ import (
 
 // claim assigns a pending entry to consumer k. An entry that has reached the group's delivery limit is dead-lettered instead, except with
 // JUSTID (not a delivery) or RETRYCOUNT (which sets the count).
-func claim(gs *group.Set, g *group.Group, k *group.Consumer, off uint64, l *group.Lease, minIdle, granted int64, retry int64, justID bool, room *proto.ReplyBudget, out *[]proto.StreamEntry) error {
-	now, at := gs.Store.Stamp.Cluster, gs.Store.CommandTime().Cluster
-	if !gs.Claimable(l, minIdle, at) {
+func claim(gs *group.Set, g *group.Group, k *consumer.Consumer, off uint64, l *life.Message, minIdle, granted int64, retry int64, justID bool, room *proto.ReplyBudget, out *[]proto.StreamEntry) error {
+	at := gs.Store.CommandTime().Cluster
+	if !g.Stream.Claimable(l, minIdle, at) {
 		return nil
 	}
-	if !justID && retry < 0 && g.Exhausted(l) {
-		g.Exhaust(off, l, now, proto.ParkMaxDeliveries)
+	if !justID && retry < 0 && g.DeadLetters.Exhausted(l) {
+		g.DeadLetters.GiveUp(off, l, proto.ParkMaxDeliveries)
 		gs.Store.DirtyBytes.Add(48)
 		return nil
 	}
 	s, size := proto.StreamEntry{ID: l.StreamID()}, uint64(0)
 	if !justID {
-		if g.Tokens(at) == 0 {
+		if g.Rates.Tokens(at) == 0 {
 			return nil // skip the entry, like one that is not idle long enough
 		}
-		g.TakeTokens(1, at)
+		g.Rates.Take(1, at)
 		b, i, err := gs.Topics.BlockAt(g.Topic, nil, off)
 		if err != nil {
 			return err
 		}
-		size = l.SizeIn(b, i)
+		size = group.ReplySize(l, b, i)
 		s = gs.Topics.StreamEntry(b, i)
 	}
 	room.ChargeEntry(size, true)
@@ -43,13 +45,13 @@ func claim(gs *group.Set, g *group.Group, k *group.Consumer, off uint64, l *grou
 	case !justID:
 		count = l.NextCount()
 	}
-	gs.Claim(g, k, off, l, granted, count)
+	g.Stream.Claim(k, off, l, granted, count)
 	*out = append(*out, s)
 	return nil
 }
 
 // beginClaim returns the consumer of an XCLAIM or XAUTOCLAIM, or the code that rejects the command.
-func beginClaim(sh *shard.Shard, g *group.Group, consumer string) (*group.Consumer, errs.Code) {
+func beginClaim(sh *shard.Shard, g *group.Group, consumer string) (*consumer.Consumer, errs.Code) {
 	if _, usedUp := sh.Store.ReplyBudget(); usedUp {
 		return nil, errs.ReplyTooLarge
 	}
@@ -79,17 +81,17 @@ func applyClaim(sh *shard.Shard, g *group.Group, c *proto.StreamClaim, res *prot
 	if granted > at.Cluster || granted < at.Cluster-at.Wall {
 		granted = at.Cluster // the time was in the future or before the Unix epoch
 	}
-	if proto.Less(g.LastID(), c.LastID) {
-		if err := sh.Groups.SetPosition(g, c.LastID, false); err != nil {
+	if proto.Less(g.Cursors.LastID(), c.LastID) {
+		if err := g.SetPosition(c.LastID, false); err != nil {
 			return err
 		}
 	}
 	res.Stream = &proto.StreamResult{}
 	for done, id := range c.IDs {
-		off, l := g.FindID(id, now)
+		off, l := g.Stream.Pending(now).Find(id)
 		for l != nil && t.Removed(off) { // skip a pending entry whose message was deleted: after XSETID, a newer entry may have the same ID
-			g.DropRemoved(off, l)
-			off, l = g.FindID(id, now)
+			g.Stream.DropRemoved(off, l)
+			off, l = g.Stream.Pending(now).Find(id)
 		}
 		b, i, err := sh.Topics.EntryAt(t, id, now)
 		if err != nil {
@@ -109,15 +111,15 @@ func applyClaim(sh *shard.Shard, g *group.Group, c *proto.StreamClaim, res *prot
 		}
 		minIdle, retry := c.MinIdle, c.RetryCount
 		switch {
-		case l == nil && (b == nil || !c.Force || !sh.Groups.HasRoomByID(g) || !c.JustID && g.Tokens(at.Cluster) == 0):
+		case l == nil && (b == nil || !c.Force || !g.Leases.HasRoomByID() || !c.JustID && g.Rates.Tokens(at.Cluster) == 0):
 			continue
 		case l == nil:
 			off = b.Base + uint64(i)
-			l = g.Find(off)
+			l = g.Unacked.Find(off)
 			if l != nil {
 				continue // the group acknowledged this entry before its cursor reached it
 			}
-			l = sh.Groups.ForcePending(g, k, b, i, 1)
+			l = g.Stream.ForcePending(k.Number(), b, i, 1)
 			minIdle = 0 // the entry was not pending, so it has no idle time
 			if sh.Store.Level >= feature.Level2 && retry < 0 && !c.JustID {
 				retry = 2 // Valkey reports a delivery count of 2 for a forced claim; setting it explicitly also bypasses MaxDeliveries
@@ -131,7 +133,7 @@ func applyClaim(sh *shard.Shard, g *group.Group, c *proto.StreamClaim, res *prot
 		first, rest := room.SplitRest([]proto.StreamRead{{Key: c.Key, Entries: out.Entries}}, false)
 		out.Entries, out.Rest = first[0].Entries, rest
 	}
-	recheckWaiters(sh.Groups, g)
+	g.Polls.RecheckIfAny()
 	return nil
 }
 
@@ -152,7 +154,7 @@ func applyAutoClaim(sh *shard.Shard, g *group.Group, c *proto.StreamAutoClaim, r
 	}
 	// Collect first and claim afterwards, because claiming changes the set being iterated.
 	var claims, gone []item
-	g.EachFrom(c.Start, nil, now, func(off uint64, l *group.Lease) bool {
+	g.Stream.Pending(now).Scan(c.Start, nil, 0).Each(func(off uint64, l *life.Message) bool {
 		if scan == 0 || count == 0 {
 			out.Next = l.StreamID()
 			return false
@@ -162,7 +164,7 @@ func applyAutoClaim(sh *shard.Shard, g *group.Group, c *proto.StreamAutoClaim, r
 		case t.Removed(off):
 			gone = append(gone, item{off, l.StreamID()})
 			count--
-		case sh.Groups.Claimable(l, c.MinIdle, at):
+		case g.Stream.Claimable(l, c.MinIdle, at):
 			claims = append(claims, item{off, l.StreamID()})
 			count--
 		}
@@ -171,16 +173,16 @@ func applyAutoClaim(sh *shard.Shard, g *group.Group, c *proto.StreamAutoClaim, r
 	for _, it := range gone {
 		room.ChargeEntry(0, true)
 		out.Deleted = append(out.Deleted, it.id)
-		g.DropRemoved(it.off, g.Find(it.off))
+		g.Stream.DropRemoved(it.off, g.Unacked.Find(it.off))
 	}
 	for _, it := range claims {
-		l, size := g.Find(it.off), uint64(0)
+		l, size := g.Unacked.Find(it.off), uint64(0)
 		if room.Shared && !c.JustID {
 			b, i, err := sh.Topics.BlockAt(t, nil, it.off)
 			if err != nil {
 				return err
 			}
-			size = l.SizeIn(b, i)
+			size = group.ReplySize(l, b, i)
 		}
 		if !room.CanClaim(size) {
 			out.Next = it.id
@@ -190,6 +192,6 @@ func applyAutoClaim(sh *shard.Shard, g *group.Group, c *proto.StreamAutoClaim, r
 			return err
 		}
 	}
-	recheckWaiters(sh.Groups, g)
+	g.Polls.RecheckIfAny()
 	return nil
 }

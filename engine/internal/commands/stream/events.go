@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"tercet.dev/tercet/engine/internal/groups/consumer"
 	"tercet.dev/tercet/engine/internal/groups/group"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/kv/keyevent"
@@ -28,9 +29,9 @@ func notifyAdds(sh *shard.Shard, topic string, c *proto.Trim, added, trimmed uin
 }
 
 // ensureConsumer is Groups.EnsureConsumer with the event of a new consumer.
-func ensureConsumer(sh *shard.Shard, g *group.Group, name string) (*group.Consumer, errs.Code) {
-	isNew := g.Consumers[name] == nil
-	k, code := sh.Groups.EnsureConsumer(g, name)
+func ensureConsumer(sh *shard.Shard, g *group.Group, name string) (*consumer.Consumer, errs.Code) {
+	isNew := g.Consumers.Named(name) == nil
+	k, code := g.Stream.EnsureConsumer(name)
 	if isNew && code == errs.OK {
 		sh.Keyspace.NotifyStream("xgroup-createconsumer", g.Topic.Name)
 	}

@@ -59,7 +59,7 @@ func applyGroup(sh *shard.Shard, c *proto.StreamGroup, res *proto.Result) error 
 		return sh.Groups.CreateForStream(t, c)
 	case proto.GroupSetID:
 		sh.Keyspace.NotifyStream("xgroup-setid", c.Key)
-		return sh.Groups.SetID(g, c)
+		return g.Stream.SetID(c)
 	case proto.GroupDestroy:
 		if g != nil {
 			sh.Groups.Drop(g)
@@ -67,34 +67,27 @@ func applyGroup(sh *shard.Shard, c *proto.StreamGroup, res *proto.Result) error 
 			res.Count = 1
 		}
 	case proto.GroupAddConsumer:
-		if !sh.Groups.MakeRoomForConsumer(g, c.Consumer) {
+		if !g.Stream.MakeRoom(c.Consumer) {
 			res.Code = errs.TooManyConsumers
 			return nil
 		}
-		if g.Consumers[c.Consumer] != nil {
+		if g.Consumers.Named(c.Consumer) != nil {
 			return nil
 		}
-		g.ConsumerNamed(c.Consumer, sh.Store.Stamp.Wall)
+		g.Stream.SeeConsumer(c.Consumer)
 		sh.Keyspace.NotifyStream("xgroup-createconsumer", c.Key)
 		res.Count = 1
 	case proto.GroupDelConsumer:
-		k := g.Consumers[c.Consumer]
+		k := g.Consumers.Named(c.Consumer)
 		if k == nil {
 			return nil
 		}
-		res.Count = int64(sh.Groups.DeleteConsumer(g, k, c.OneStep))
-		if g.Consumers[c.Consumer] != nil {
+		res.Count = int64(g.Stream.DeleteConsumer(k, c.OneStep))
+		if g.Consumers.Named(c.Consumer) != nil {
 			res.Next = 1
 			return nil
 		}
 		sh.Keyspace.NotifyStream("xgroup-delconsumer", c.Key)
 	}
 	return nil
-}
-
-// recheckWaiters schedules a check of the group's long polls, if it has any, after a command has changed the group.
-func recheckWaiters(gs *group.Set, g *group.Group) {
-	if g.HasWaiters() {
-		gs.RecheckWaiters(g)
-	}
 }

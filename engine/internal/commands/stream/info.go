@@ -46,10 +46,10 @@ func xinfoStream(r reader, q query.StreamInfo) (*proto.StreamInfo, error) {
 	for _, name := range order.SortedKeys(groups) {
 		g := groups[name]
 		f := r.groupInfo(g, shape)
-		f.Entries, f.Consumers = all.list(r, g, nil), r.Groups.ConsumerInfos(g, r.now)
+		f.Entries, f.Consumers = all.list(r, g, nil), g.Stream.Pending(r.now).Consumers()
 		cut = cut || uint64(len(f.Entries)) < min(all.Count, f.Pending)
 		for i := range f.Consumers {
-			if c := g.Consumers[f.Consumers[i].Name]; c != nil {
+			if c := g.Consumers.Named(f.Consumers[i].Name); c != nil {
 				f.Consumers[i].Entries = all.list(r, g, c)
 				cut = cut || uint64(len(f.Consumers[i].Entries)) < min(all.Count, f.Consumers[i].Pending)
 			}
@@ -88,13 +88,13 @@ func xinfoConsumers(r reader, q query.StreamConsumers) (query.GroupConsumers, er
 	}
 	shape, err := r.Topics.Shape(g.Topic, r.now)
 	info := r.groupInfo(g, shape)
-	info.Consumers = r.Groups.ConsumerInfos(g, r.now)
+	info.Consumers = g.Stream.Pending(r.now).Consumers()
 	return query.GroupConsumers{StreamGroupInfo: info, GroupCount: len(group.Of(g.Topic).ByName)}, err
 }
 
 func (r reader) groupInfo(g *group.Group, s topic.StreamShape) proto.StreamGroupInfo {
-	info := proto.StreamGroupInfo{Name: g.Name, LastDelivered: g.LastID(), EntriesRead: g.EntriesRead(), Lag: r.Groups.Lag(g, s), ConsumerCount: len(g.Consumers)}
-	counts := g.PendingBy(r.now)
+	info := proto.StreamGroupInfo{Name: g.Name, LastDelivered: g.Cursors.LastID(), EntriesRead: g.Stream.EntriesRead(), Lag: g.Stream.Lag(s), ConsumerCount: g.Consumers.Len()}
+	counts := g.Stream.Pending(r.now).ByConsumer()
 	for _, n := range counts {
 		info.Pending += n
 	}

@@ -4,8 +4,9 @@ import (
 	"cmp"
 	"slices"
 
-	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/internal/groups/consumer"
 	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/internal/groups/life"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/limits"
@@ -16,19 +17,19 @@ func xpending(r reader, q query.Pending) (p proto.PendingInfo, err error) {
 	if err != nil {
 		return p, err
 	}
-	for num, n := range g.PendingBy(r.now) {
+	for num, n := range g.Stream.Pending(r.now).ByConsumer() {
 		p.Total += n
-		if num != group.NoConsumer {
-			p.Consumers = append(p.Consumers, proto.ConsumerInfo{Name: g.ConsumerName(num), Pending: n})
+		if num != consumer.Nobody {
+			p.Consumers = append(p.Consumers, proto.ConsumerInfo{Name: g.Consumers.NameOf(num), Pending: n})
 		}
 	}
 	slices.SortFunc(p.Consumers, func(a, b proto.ConsumerInfo) int { return cmp.Compare(a.Name, b.Name) })
 	if p.Total > 0 {
-		g.EachFrom(proto.StreamIDMin, nil, r.now, func(_ uint64, l *group.Lease) bool {
+		g.Stream.Pending(r.now).Scan(proto.StreamIDMin, nil, 0).Each(func(_ uint64, l *life.Message) bool {
 			p.Min = l.StreamID()
 			return false
 		})
-		p.Max = g.LastPending(r.now)
+		p.Max = g.Stream.Pending(r.now).LastID()
 	}
 	return p, nil
 }
@@ -41,11 +42,11 @@ func xpendingRange(r reader, q query.PendingRange) (p []proto.PendingEntry, err 
 	if err != nil {
 		return p, err
 	}
-	var c *group.Consumer
+	var c *consumer.Consumer
 	if q.Consumer == proto.HTTPConsumer {
-		c = &group.Consumer{} // the HTTP consumer has number 0
+		c = &consumer.Consumer{} // the HTTP consumer has number 0
 	} else if q.Consumer != "" {
-		c = g.Consumers[q.Consumer]
+		c = g.Consumers.Named(q.Consumer)
 		if c == nil {
 			return p, nil
 		}
@@ -61,21 +62,21 @@ func xpendingRange(r reader, q query.PendingRange) (p []proto.PendingEntry, err 
 const pendingEntryBytes = proto.AnswerBytes / limits.PendingPerReadMax
 
 // list lists the requested pending entries of g. If c is not nil, it lists only that consumer's.
-func (q pendingRange) list(r reader, g *group.Group, c *group.Consumer) (out []proto.PendingEntry) {
+func (q pendingRange) list(r reader, g *group.Group, c *consumer.Consumer) (out []proto.PendingEntry) {
 	if q.Count == 0 {
 		return nil
 	}
-	g.EachIdleFrom(q.Start, c, q.MinIdle, r.now, q.collector(r, g, c, &out))
+	g.Stream.Pending(r.now).Scan(q.Start, c, q.MinIdle).Each(q.collector(r, g, c, &out))
 	return out
 }
 
 // collector returns a visitor that appends the requested entries to out.
-func (q pendingRange) collector(r reader, g *group.Group, c *group.Consumer, out *[]proto.PendingEntry) func(uint64, *group.Lease) bool {
-	return func(_ uint64, l *group.Lease) bool {
+func (q pendingRange) collector(r reader, g *group.Group, c *consumer.Consumer, out *[]proto.PendingEntry) func(uint64, *life.Message) bool {
+	return func(_ uint64, l *life.Message) bool {
 		if proto.Less(q.End, l.StreamID()) {
 			return g.Topic.Rewound()
 		}
-		if r.Store.Level >= feature.Level2 && l.Unowned(r.now) {
+		if g.Rules().ReleasedHaveNoOwner && l.Unowned(r.now) {
 			if c != nil {
 				return true // skip it: a listing for one consumer, even the HTTP one, omits entries without an owner
 			}
@@ -87,7 +88,7 @@ func (q pendingRange) collector(r reader, g *group.Group, c *group.Consumer, out
 		}
 		p := proto.PendingEntry{ID: l.StreamID(), Idle: -1, Count: uint64(l.Count())}
 		if !l.Unowned(r.now) {
-			p.Consumer, p.Idle, p.DeliveredAt = g.ConsumerName(l.Consumer()), l.IdleAt(r.now), r.Store.WallWhen(l.DeliveredAt())
+			p.Consumer, p.Idle, p.DeliveredAt = g.Consumers.NameOf(l.Consumer()), l.IdleAt(r.now), r.Store.WallWhen(l.DeliveredAt())
 		}
 		*out = append(*out, p)
 		return uint64(len(*out)) < q.Count
@@ -99,19 +100,19 @@ func listDeadLetters(r reader, q query.StreamDeadLetters) (p query.DeadEntryPage
 	if err != nil {
 		return p, err
 	}
-	offs, next, err := r.Groups.SelectDeadLetters(g, &proto.ParkedFilter{}, q.From, int(min(max(q.Count, 1), limits.ParkedPerCommandMax)), r.now)
+	offs, next, err := g.At(r.now).DeadLetters(&proto.ParkedFilter{}, q.From, int(min(max(q.Count, 1), limits.ParkedPerCommandMax)))
 	if err != nil {
 		return p, err
 	}
 	for _, off := range offs {
-		v, _ := g.View(off, g.Find(off), r.now)
+		v, _ := g.At(r.now).View(off, g.Unacked.Find(off))
 		b, i, err := r.Topics.BlockAt(g.Topic, nil, off)
 		if err != nil || !r.room.ChargeEntry(b.SizeOf(i), !r.room.NonEmpty) {
 			return query.DeadEntryPage{Entries: p.Entries, Next: off}, err
 		}
 		entry := r.Topics.StreamEntry(b, i)
 		entry.Claimed, entry.Idle, entry.Count = true, max(r.now-v.Deadline(), 0), uint64(v.Count())
-		p.Entries = append(p.Entries, proto.ParkedEntry{Entry: entry, Error: g.RecordedError(off, &v)})
+		p.Entries = append(p.Entries, proto.ParkedEntry{Entry: entry, Error: g.Unacked.RecordedError(off, &v)})
 	}
 	return query.DeadEntryPage{Entries: p.Entries, Next: next}, nil
 }

@@ -5,6 +5,7 @@ import (
 	"runtime"
 	"slices"
 
+	"tercet.dev/tercet/engine/internal/groups/consumer"
 	"tercet.dev/tercet/engine/internal/groups/group"
 	"tercet.dev/tercet/engine/proto"
 )
@@ -18,7 +19,7 @@ type pendingPage struct {
 
 // listInSteps is list for a large group. Each step begins again, and reuses the pages of the chunks that have stayed evicted, and
 // therefore unchanged. The last step thus has the entries as of one log index. Idle times and expiries are judged at the first.
-func (q pendingRange) listInSteps(r reader, g *group.Group, c *group.Consumer) (out []proto.PendingEntry, err error) {
+func (q pendingRange) listInSteps(r reader, g *group.Group, c *consumer.Consumer) (out []proto.PendingEntry, err error) {
 	q.Count = min(q.Count, uint64(r.room.Left/pendingEntryBytes))
 	if q.MinIdle <= 0 {
 		q.MinIdle = math.MinInt64 // a delivery after the first step has a negative idle time
@@ -39,20 +40,20 @@ func (q pendingRange) listInSteps(r reader, g *group.Group, c *group.Consumer) (
 }
 
 // pages does one step, which may read that many evicted chunks. read has their pages by Chunk.Base.
-func (q pendingRange) pages(r reader, g *group.Group, c *group.Consumer, read map[uint64]pendingPage,
+func (q pendingRange) pages(r reader, g *group.Group, c *consumer.Consumer, read map[uint64]pendingPage,
 	reads int) (pages [][]proto.PendingEntry, complete bool) {
-	scan, left := g.ScanPending(q.Start, c, q.MinIdle, r.now), int(q.Count)
+	scan, left := g.Stream.Pending(r.now).Scan(q.Start, c, q.MinIdle), int(q.Count)
 	for chunk := range scan.Chunks() {
-		page := read[chunk.Base]
-		if !chunk.Evicted() || page.summary != chunk.Summary {
+		page := read[chunk.Base()]
+		if !chunk.Evicted() || page.summary != chunk.Summary() {
 			if chunk.Evicted() && reads == 0 {
 				return nil, false
 			}
-			page = pendingPage{summary: chunk.Summary}
+			page = pendingPage{summary: chunk.Summary()}
 			r.room = &proto.ReplyBudget{Left: proto.AnswerBytes}
 			page.last = !scan.Visit(chunk, q.collector(r, g, c, &page.entries))
 			if chunk.Evicted() {
-				read[chunk.Base] = page
+				read[chunk.Base()] = page
 				reads--
 			}
 		}

@@ -7,7 +7,9 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/groups/backlog"
+	"tercet.dev/tercet/engine/internal/groups/consumer"
 	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/internal/groups/life"
 	"tercet.dev/tercet/engine/internal/groups/waiter"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/shard"
@@ -46,10 +48,10 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 		return nil
 	}
 	// Check that every group accepts the consumer before delivering anything.
-	consumers := make([]*group.Consumer, len(groups))
+	consumers := make([]*consumer.Consumer, len(groups))
 	for _, g := range groups {
 		g.RaiseVersion()
-		if !sh.Groups.MakeRoomForConsumer(g, c.Consumer) {
+		if !g.Stream.MakeRoom(c.Consumer) {
 			res.Code = errs.TooManyConsumers
 			return nil
 		}
@@ -63,7 +65,7 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 		consumers[i] = k
 		sh.Topics.MarkStreamed(g.Topic)
 	}
-	if mib := c.RestMiB; mib > 0 && (!c.NoAck || canTakeBack(sh.Groups, groups)) {
+	if mib := c.RestMiB; mib > 0 && (!c.NoAck || canTakeBack(groups)) {
 		room.AllowRest(mib)
 	}
 	if size := int64(min(c.Size, proto.AnswerBytes)); size > 0 && size < room.Left {
@@ -76,7 +78,7 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 	full, cut := false, false
 	for i := range c.Streams {
 		p, g, k := &c.Streams[i], groups[i], consumers[i]
-		sh.Groups.Enter(g, c.Kind())
+		g.Enter(c.Kind())
 		read := proto.StreamRead{Key: p.Key, From: p.ID}
 		count := min(total, cmp.Or(c.Count, total))
 		var err error
@@ -85,11 +87,11 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 			proto.MarkNew(&read)
 			var limited bool
 			at := sh.Store.CommandTime().Cluster
-			limited, err = readNew(sh.Groups, g, k, c, min(count, uint64(g.Tokens(at))), &read, room)
-			g.TakeTokens(len(read.Entries), at)
+			limited, err = readNew(sh.Groups, g, k, c, min(count, uint64(g.Rates.Tokens(at))), &read, room)
+			g.Rates.Take(len(read.Entries), at)
 			full = full || limited
 		} else {
-			sh.Groups.FinishCleanup(g)
+			g.Cleanup.Finish()
 			err = readHistory(sh.Groups, g, k, count, &read, room)
 		}
 		if err != nil {
@@ -102,8 +104,8 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 			out.Reads = append(out.Reads, read)
 		}
 		total -= uint64(len(read.Entries))
-		sh.Groups.Weigh(g)
-		recheckWaiters(sh.Groups, g)
+		sh.Groups.Large.Weigh(g)
+		g.Polls.RecheckIfAny()
 	}
 	if len(out.Reads) > 0 {
 		out.Reads, out.Rest = room.SplitRest(out.Reads, c.NoAck)
@@ -129,10 +131,10 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 }
 
 // canTakeBack reports whether XNACK FORCE could return entries to the groups, should the rest of a NOACK read fail to load.
-func canTakeBack(gs *group.Set, groups []*group.Group) bool {
+func canTakeBack(groups []*group.Group) bool {
 	for _, g := range groups {
-		gs.Fold(g)
-		if !takesBack(gs, g) {
+		g.Fold()
+		if !takesBack(g) {
 			return false
 		}
 	}
@@ -140,35 +142,35 @@ func canTakeBack(gs *group.Set, groups []*group.Group) bool {
 }
 
 // takesBack reports whether XNACK FORCE may add an entry to a group. That takes no lease, so from feature level 8 the limit does not apply.
-func takesBack(gs *group.Set, g *group.Group) bool {
-	return gs.Store.Level >= feature.Level8 || gs.HasRoomByID(g)
+func takesBack(g *group.Group) bool {
+	return g.Rules().WorksInSteps || g.Leases.HasRoomByID()
 }
 
 // readSkipped delivers messages that the group's cursor skipped while their deployment was excluded. done means that the read must stop,
 // and full that the group is at its limit of unacknowledged messages.
-func readSkipped(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamReadGroup, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) (done, full bool, err error) {
+func readSkipped(gs *group.Set, g *group.Group, k *consumer.Consumer, c *proto.StreamReadGroup, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) (done, full bool, err error) {
 	var left backlog.SkippedIterator
-	for now, at := gs.Store.Stamp.Cluster, gs.Store.CommandTime().Cluster; g.Behind() > 0 && uint64(len(read.Entries)) < count; {
+	for now, at := gs.Store.Stamp.Cluster, gs.Store.CommandTime().Cluster; g.Cursors.Behind() > 0 && uint64(len(read.Entries)) < count; {
 		b, i, err := left.Next(gs, g, now)
 		if err != nil {
 			return false, false, err
 		}
-		g.AdvanceSkipped(b, i)
+		g.Deployments.AdvanceSkipped(b, i)
 		if b == nil {
 			break
 		}
 		switch {
 		case g.Held(b, i) > at:
 			return true, false, nil
-		case !c.NoAck && !gs.HasRoom(g):
+		case !c.NoAck && !g.Leases.HasRoom():
 			return false, true, nil
 		case !room.ChargeEntry(b.SizeOf(i), !room.NonEmpty):
 			read.Cut = true
 			return true, false, nil
 		}
-		g.PassSkipped(b, i)
+		g.Deployments.PassSkipped(b, i)
 		read.Entries = append(read.Entries, gs.Topics.StreamEntry(b, i))
-		gs.ReadNew(g, k, b, i, nil, c.NoAck)
+		g.Stream.ReadNew(k, b, i, nil, c.NoAck)
 	}
 	return false, false, nil
 }
@@ -178,13 +180,13 @@ const entriesPreallocMax = 256
 
 // readNew implements XREADGROUP ">": it delivers new entries, then those due for redelivery. It reports whether the group's limit of
 // unacknowledged messages stopped it.
-func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamReadGroup, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) (limited bool, err error) {
+func readNew(gs *group.Set, g *group.Group, k *consumer.Consumer, c *proto.StreamReadGroup, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) (limited bool, err error) {
 	t, now, at := g.Topic, gs.Store.Stamp.Cluster, gs.Store.CommandTime().Cluster
-	gs.Admit(g, 0)
-	if g.CleaningUp() && c.Park {
+	g.Deployments.Admit(0)
+	if g.Cleanup.Active() && c.Park {
 		return false, nil
 	}
-	gs.AdmitNow(g, 0)
+	g.Deployments.AdmitNow(0)
 	if c.NoAck {
 		gs.Topics.ScheduleDrop(t)
 	}
@@ -211,11 +213,11 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 	if done, full, err := readSkipped(gs, g, k, c, count, read, room); err != nil || done || full {
 		return full, err
 	}
-	if g.Next() < t.Next() {
-		read.Entries = slices.Grow(read.Entries, int(min(count, t.Next()-g.Next(), entriesPreallocMax)))
+	if g.Cursors.Next() < t.Next() {
+		read.Entries = slices.Grow(read.Entries, int(min(count, t.Next()-g.Cursors.Next(), entriesPreallocMax)))
 	}
 	for looks, skips := group.SkipsMax, gs.Store.ScanLimit(); uint64(len(read.Entries)) < count && skips > 0; {
-		b, i, err := g.AtCursor(gs.Topics, now)
+		b, i, err := g.AtCursor(now)
 		if err != nil {
 			return false, err
 		}
@@ -223,29 +225,29 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 			break
 		}
 		off, id := b.Base+uint64(i), b.StreamOf(i)
-		if n := g.Skips(b, i); n > 0 { // skip messages of an excluded deployment
-			g.PassUnread(b, i+n)
+		if n := g.Cursors.Skips(b, i); n > 0 { // skip messages of an excluded deployment
+			g.Stream.PassUnread(b, i+n)
 			looks--
 			if looks == 0 {
 				break
 			}
 			continue
 		}
-		if !proto.Less(g.LastID(), id) {
-			g.Skip(b, i, now)
+		if !proto.Less(g.Cursors.LastID(), id) {
+			g.Losses.Skip(b, i, now)
 			g.Advance(off + 1) // the group's position was set beyond this ID
 			continue
 		}
-		var l *group.Lease
-		if g.Ahead() > 0 {
-			l = g.Find(off)
+		var l *life.Message
+		if g.Unacked.Ahead() > 0 {
+			l = g.Unacked.Find(off)
 		}
 		if l == nil && g.Held(b, i) > at {
 			break
 		}
 		passed := l != nil && l.SkippedByRead(at)
 		if !passed {
-			if l == nil && !c.NoAck && !gs.HasRoom(g) {
+			if l == nil && !c.NoAck && !g.Leases.HasRoom() {
 				limited = true
 				break
 			}
@@ -254,7 +256,7 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 				return false, nil
 			}
 		}
-		if err := gs.PassRead(g, b, i, first); err != nil {
+		if err := g.Stream.PassRead(b, i, first); err != nil {
 			return false, err
 		}
 		if passed {
@@ -262,25 +264,25 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 			continue
 		}
 		if l != nil {
-			l = g.Find(off) // moving the cursor may have compacted the chunk
+			l = g.Unacked.Find(off) // moving the cursor may have compacted the chunk
 		}
 		read.Entries = append(read.Entries, gs.Topics.StreamEntry(b, i))
-		gs.ReadNew(g, k, b, i, l, c.NoAck)
+		g.Stream.ReadNew(k, b, i, l, c.NoAck)
 	}
 	for skips := gs.Store.ScanLimit(); uint64(len(read.Entries)) < count; {
-		off, l := g.Retry()
+		off, l := g.Unacked.Retry()
 		if l == nil || l.Due() > at {
 			break
 		}
 		g.Observe(off, l)
-		if !c.NoAck && !gs.HasRoomForRetry(g) {
+		if !c.NoAck && !g.Leases.HasRoomForRetry() {
 			return true, nil
 		}
 		if t.Removed(off) {
-			g.RemoveAsLost(off, l, proto.LostRemoved)
+			g.Leases.Remove(off, l, proto.LostRemoved)
 			skips--
-			if skips == 0 && gs.Store.Level >= feature.Level8 {
-				g.DropTrimmedRetries()
+			if skips == 0 && g.Rules().WorksInSteps {
+				g.Stream.DropTrimmedRetries()
 			}
 			continue
 		}
@@ -288,7 +290,7 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 		if err != nil {
 			return false, err
 		}
-		if !room.ChargeEntry(l.SizeIn(b, i), !room.NonEmpty) {
+		if !room.ChargeEntry(group.ReplySize(l, b, i), !room.NonEmpty) {
 			read.Cut = true
 			break
 		}
@@ -297,15 +299,15 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 			again.Claimed, again.Idle, again.Count = true, idleTime(gs, l), uint64(l.Count())
 		}
 		read.Entries = append(read.Entries, again)
-		gs.ReadRetry(g, k, b, i, l, c.NoAck)
+		g.Stream.ReadRetry(k, b, i, l, c.NoAck)
 	}
 	return limited, nil
 }
 
 // readIdle claims pending entries that have been idle for at least idle ms, the longest idle first.
-func readIdle(gs *group.Set, g *group.Group, k *group.Consumer, idle int64, count uint64, read *proto.StreamRead,
+func readIdle(gs *group.Set, g *group.Group, k *consumer.Consumer, idle int64, count uint64, read *proto.StreamRead,
 	room *proto.ReplyBudget) error {
-	for _, off := range g.LongestIdle(idle, int(min(count, proto.AnswerEntriesMax+1)), gs.Store.Stamp.Cluster, gs.Store.CommandTime().Cluster) {
+	for _, off := range g.Stream.Pending(gs.Store.Stamp.Cluster).LongestIdle(int(min(count, proto.AnswerEntriesMax+1)), idle) {
 		gs.Pager.Trim()
 		if cut, err := claimIdle(gs, g, k, off, read, room); cut || err != nil {
 			return err
@@ -315,7 +317,7 @@ func readIdle(gs *group.Set, g *group.Group, k *group.Consumer, idle int64, coun
 }
 
 // idleTime returns the idle time that XREADGROUP CLAIM reports for a pending entry.
-func idleTime(gs *group.Set, l *group.Lease) int64 {
+func idleTime(gs *group.Set, l *life.Message) int64 {
 	at := gs.Store.CommandTime()
 	if gs.Store.Level >= feature.Level5 && l.Nacked(at.Cluster) {
 		return at.Wall
@@ -324,10 +326,10 @@ func idleTime(gs *group.Set, l *group.Lease) int64 {
 }
 
 // readIdleLevel4 claims, in stream order, pending entries that have been idle for at least idle ms.
-func readIdleLevel4(gs *group.Set, g *group.Group, k *group.Consumer, idle int64, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) error {
+func readIdleLevel4(gs *group.Set, g *group.Group, k *consumer.Consumer, idle int64, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) error {
 	var offs []uint64
-	for c := range g.ChunksIn(g.Topic.First(), order.Endless) {
-		offs = gs.AppendIdle(offs[:0], g, c, idle, count)
+	for c := range g.Unacked.ChunksIn(g.Topic.First(), order.Endless) {
+		offs = g.Stream.Pending(gs.Store.Stamp.Cluster).AppendIdle(offs[:0], c, count, idle)
 		for _, off := range offs {
 			if cut, err := claimIdle(gs, g, k, off, read, room); cut || err != nil {
 				return err
@@ -342,29 +344,29 @@ func readIdleLevel4(gs *group.Set, g *group.Group, k *group.Consumer, idle int64
 }
 
 // claimIdle transfers an idle pending entry to k. It reports whether the reply budget prevented that.
-func claimIdle(gs *group.Set, g *group.Group, k *group.Consumer, off uint64, read *proto.StreamRead, room *proto.ReplyBudget) (cut bool, err error) {
-	now, at, l := gs.Store.Stamp.Cluster, gs.Store.CommandTime().Cluster, g.Find(off)
-	if g.Exhausted(l) {
-		g.Exhaust(off, l, now, proto.ParkMaxDeliveries)
+func claimIdle(gs *group.Set, g *group.Group, k *consumer.Consumer, off uint64, read *proto.StreamRead, room *proto.ReplyBudget) (cut bool, err error) {
+	at, l := gs.Store.CommandTime().Cluster, g.Unacked.Find(off)
+	if g.DeadLetters.Exhausted(l) {
+		g.DeadLetters.GiveUp(off, l, proto.ParkMaxDeliveries)
 		return false, nil
 	}
 	b, i, err := gs.Topics.BlockAt(g.Topic, nil, off)
 	if err != nil {
 		return false, err
 	}
-	if !room.ChargeEntry(l.SizeIn(b, i), !room.NonEmpty) {
+	if !room.ChargeEntry(group.ReplySize(l, b, i), !room.NonEmpty) {
 		read.Cut = true
 		return true, nil
 	}
 	s := gs.Topics.StreamEntry(b, i)
 	s.Claimed, s.Idle, s.Count = true, idleTime(gs, l), uint64(l.Count())
 	read.Entries = append(read.Entries, s)
-	gs.Claim(g, k, off, l, at, l.NextCount())
+	g.Stream.Claim(k, off, l, at, l.NextCount())
 	return false, nil
 }
 
 // readHistory redelivers the consumer's own pending entries with IDs above read.From.
-func readHistory(gs *group.Set, g *group.Group, k *group.Consumer, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) error {
+func readHistory(gs *group.Set, g *group.Group, k *consumer.Consumer, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) error {
 	t, now := g.Topic, gs.Store.Stamp.Cluster
 	from, ok := proto.StreamID.Next(read.From)
 	if !ok || k.Pending() == 0 || count == 0 {
@@ -373,7 +375,7 @@ func readHistory(gs *group.Set, g *group.Group, k *group.Consumer, count uint64,
 	var hint *block.Block
 	var failed error
 	left := k.Pending()
-	g.EachFrom(from, k, now, func(off uint64, l *group.Lease) bool {
+	g.Stream.Pending(now).Scan(from, k, 0).Each(func(off uint64, l *life.Message) bool {
 		left--
 		if t.Removed(off) {
 			read.Entries = append(read.Entries, proto.StreamEntry{ID: l.StreamID(), Deleted: true})
@@ -385,12 +387,12 @@ func readHistory(gs *group.Set, g *group.Group, k *group.Consumer, count uint64,
 			return false
 		}
 		hint = b
-		if !room.ChargeEntry(l.SizeIn(b, i), !room.NonEmpty) {
+		if !room.ChargeEntry(group.ReplySize(l, b, i), !room.NonEmpty) {
 			read.Cut = true
 			return false
 		}
 		read.Entries = append(read.Entries, gs.Topics.StreamEntry(b, i))
-		gs.ReadAgain(g, k, off, l)
+		g.Stream.ReadAgain(k, off, l)
 		return left > 0 && uint64(len(read.Entries)) < count
 	})
 	return failed

@@ -46,7 +46,7 @@ func (row onGroup[C]) applier() applier {
 			if g := group.Of(t).ByName[use.Group]; g != nil {
 				g.RaiseVersion()
 				sh.Topics.MarkStreamed(t)
-				sh.Groups.Enter(g, c.Kind())
+				g.Enter(c.Kind())
 				return row.apply(sh, g, c, res)
 			}
 			code = errs.GroupNotFound

@@ -61,26 +61,26 @@ func trim(gs *group.Set, t *topic.Topic, c *proto.Trim) (uint64, error) {
 		}
 	case proto.DelRef:
 		dropRefs(gs, t, to)
-		trimBelow(gs, t, to)
+		trimBelow(t, to)
 	default:
 		for _, g := range group.Of(t).ByInc {
-			if g.Parks() {
-				gs.Fold(g) // dead-letter the entries that ran out of deliveries before this trim
+			if g.DeadLetters.Enabled() {
+				g.Fold() // dead-letter the entries that ran out of deliveries before this trim
 			}
 		}
-		trimBelow(gs, t, to)
+		trimBelow(t, to)
 	}
-	gs.Trimmed(t)
+	group.Trimmed(t)
 	dropTrimmedIfFull(gs, t)
 	gs.Topics.MarkChanged(t)
 	return n, nil
 }
 
 // trimBelow removes the entries below an offset, and counts undelivered ones as lost for each group.
-func trimBelow(gs *group.Set, t *topic.Topic, to uint64) {
+func trimBelow(t *topic.Topic, to uint64) {
 	for _, g := range group.Of(t).ByInc { // map order does not matter
-		if g.Ledger.Low < to {
-			gs.Audit(g).WriteOff(to, proto.LostRemoved)
+		if g.Losses.Ledger.Low < to {
+			g.Audit().WriteOff(to, proto.LostRemoved)
 		}
 	}
 	t.RemoveBelow(to)
@@ -103,8 +103,8 @@ func canTrim(gs *group.Set, t *topic.Topic, c *proto.Trim) (bool, error) {
 	if c.By == proto.TrimMaxLen { // each entry that is kept extends the scan
 		for _, inc := range order.SortedKeys(group.Of(t).ByInc) {
 			g := group.Of(t).ByInc[inc]
-			gs.Fold(g)
-			examined += uint64(g.Tracked())
+			g.Fold()
+			examined += uint64(g.Unacked.Len())
 		}
 	}
 	to, err := receivedBelow(gs, t, t.Next())
@@ -118,11 +118,11 @@ func canTrim(gs *group.Set, t *topic.Topic, c *proto.Trim) (bool, error) {
 // receivedBelow lowers an offset to the first one that some group has yet to receive.
 func receivedBelow(gs *group.Set, t *topic.Topic, to uint64) (uint64, error) {
 	for _, g := range group.Of(t).ByInc { // map order does not matter
-		next := g.Next()
-		if next < to && gs.Store.Level >= feature.Level2 { // the group's last-delivered ID may be ahead of its cursor
+		next := g.Cursors.Next()
+		if next < to && g.Rules().LastIDSkipsMessages { // the group's last-delivered ID may be ahead of its cursor
 			b, i, err := gs.Topics.FirstLive(t, g.BlockHint(), next, gs.Store.Stamp.Cluster, false)
-			if err == nil && b != nil && !proto.Less(g.LastID(), b.StreamOf(i)) {
-				next, err = gs.Topics.OffsetAfterID(t, g.LastID())
+			if err == nil && b != nil && !proto.Less(g.Cursors.LastID(), b.StreamOf(i)) {
+				next, err = gs.Topics.OffsetAfterID(t, g.Cursors.LastID())
 			}
 			if err != nil {
 				return 0, err
@@ -157,7 +157,7 @@ func trimAcked(gs *group.Set, t *topic.Topic, c *proto.Trim, want, to uint64) (n
 			return n, nil
 		}
 		if !group.Needed(t, b, i, now) {
-			gs.Deleting(t, b, i)
+			group.Deleting(t, b, i)
 			if err := gs.Remove(t, b, off); err != nil {
 				return n, err
 			}
@@ -171,9 +171,9 @@ func trimAcked(gs *group.Set, t *topic.Topic, c *proto.Trim, want, to uint64) (n
 func dropRefs(gs *group.Set, t *topic.Topic, to uint64) {
 	for _, inc := range order.SortedKeys(group.Of(t).ByInc) {
 		g := group.Of(t).ByInc[inc]
-		gs.Fold(g)
-		gs.Store.DirtyBytes.Add(int64(24 * gs.DropRefs(g, to)))
-		recheckWaiters(gs, g)
+		g.Fold()
+		gs.Store.DirtyBytes.Add(int64(24 * g.Stream.DropRefs(to)))
+		g.Polls.RecheckIfAny()
 	}
 }
 
@@ -185,16 +185,16 @@ func dropTrimmedIfFull(gs *group.Set, t *topic.Topic) {
 	if gs.Store.Level < feature.Level2 {
 		most = math.MaxInt
 	}
-	for _, inc := range order.SortedWhere(group.Of(t).ByInc, func(g *group.Group) bool { return g.Unacked() >= gs.UnackedLimit(g) || g.Tracked() >= most }) {
+	for _, inc := range order.SortedWhere(group.Of(t).ByInc, func(g *group.Group) bool { return g.Unacked.Held() >= g.Leases.Limit() || g.Unacked.Len() >= most }) {
 		g := group.Of(t).ByInc[inc]
-		gs.Fold(g)
-		pending, parkedFull := g.Unacked() >= gs.UnackedLimit(g), g.DeadLetters() >= most
+		g.Fold()
+		pending, parkedFull := g.Unacked.Held() >= g.Leases.Limit(), g.Unacked.DeadLetters() >= most
 		if !pending && !parkedFull {
 			continue
 		}
-		n := gs.DropTrimmed(g, group.TrimmedRefs{Pending: pending, DeadLetters: parkedFull})
+		n := g.Stream.DropTrimmed(group.TrimmedRefs{Pending: pending, DeadLetters: parkedFull})
 		gs.Store.DirtyBytes.Add(int64(24 * n))
-		recheckWaiters(gs, g)
+		g.Polls.RecheckIfAny()
 	}
 }
 
@@ -270,22 +270,22 @@ func deleteEntry(gs *group.Set, t *topic.Topic, id proto.StreamID, refs proto.Re
 	}
 	for _, inc := range order.SortedKeys(group.Of(t).ByInc) {
 		g := group.Of(t).ByInc[inc]
-		gs.Fold(g)
-		gs.Audit(g).BeforeRemove(b, i, proto.LostRemoved)
+		g.Fold()
+		g.Losses.BeforeRemove(b, i, proto.LostRemoved)
 		// Remove a dead letter's reference whatever the policy: without its message it could be neither listed nor redriven.
-		if l := g.Find(off); l != nil && (refs == proto.DelRef || gs.Store.Level >= feature.Level2 && l.State() == group.DeadLetter) {
-			g.RemoveAsLost(off, l, proto.LostRemoved)
-			recheckWaiters(gs, g)
+		if l := g.Unacked.Find(off); l != nil && (refs == proto.DelRef || g.Rules().DeletionEndsDeadLetters && l.DeadLetter()) {
+			g.Leases.Remove(off, l, proto.LostRemoved)
+			g.Polls.RecheckIfAny()
 		}
 	}
-	gs.Deleting(t, b, i)
+	group.Deleting(t, b, i)
 	return proto.StatusDeleted, gs.RemoveEntry(t, b, i)
 }
 
 // referenced reports whether a group has an ID pending or has not reached it.
 func referenced(t *topic.Topic, id proto.StreamID, now int64) bool {
 	for _, g := range group.Of(t).ByInc { // map order does not matter
-		if _, l := g.FindID(id, now); l != nil || proto.Less(g.LastID(), id) {
+		if _, l := g.Stream.Pending(now).Find(id); l != nil || proto.Less(g.Cursors.LastID(), id) {
 			return true
 		}
 	}
@@ -297,11 +297,11 @@ func dropRefsTo(gs *group.Set, t *topic.Topic, id proto.StreamID) {
 	now := gs.Store.Stamp.Cluster
 	for _, inc := range order.SortedKeys(group.Of(t).ByInc) {
 		g := group.Of(t).ByInc[inc]
-		if off, l := g.FindID(id, now); l != nil && !l.HeldByHTTP(gs.Store.CommandTime().Cluster) {
+		if off, l := g.Stream.Pending(now).Find(id); l != nil && !l.HeldByHTTP(gs.Store.CommandTime().Cluster) {
 			g.RaiseVersion()
-			g.DropRemoved(off, l)
+			g.Stream.DropRemoved(off, l)
 			gs.Store.DirtyBytes.Add(24)
-			recheckWaiters(gs, g)
+			g.Polls.RecheckIfAny()
 		}
 	}
 }

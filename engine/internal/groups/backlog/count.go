@@ -22,7 +22,7 @@ const backlogSamples = 128
 // cursor, whether a message was delivered therefore depends on its deployment. That range is counted exactly for the given number of
 // blocks, and sampled beyond them.
 func Count(ts *topic.Set, g *group.Group, blocks int, now int64) (count, first uint64, err error) {
-	t, reach, off := g.Topic, g.FurthestCursor(), g.Next()
+	t, reach, off := g.Topic, g.Cursors.Furthest(), g.Cursors.Next()
 	first = order.Endless
 	var b *block.Block
 	for ; ; blocks-- {
@@ -52,7 +52,7 @@ func Count(ts *topic.Set, g *group.Group, blocks int, now int64) (count, first u
 		}
 		off = b.Base + uint64(i)
 	}
-	n, err := g.UndeliveredFrom(ts, off, now)
+	n, err := g.At(now).UndeliveredFrom(off)
 	if n > 0 {
 		count, first = count+n, min(first, off)
 	}
@@ -81,7 +81,7 @@ func sampleBacklog(ts *topic.Set, g *group.Group, from, to uint64, now int64) (c
 
 // ScanUnreadOf is group.Set.UnreadOf for a query that goes from block to block. It tries the next block before it searches the store.
 func ScanUnreadOf(gs *group.Set, g *group.Group, dep, off uint64, now int64) (*block.Block, uint32, proto.StreamID, error) {
-	if from, to, after := g.Unread(dep, off); gs.Topics.AtHand(g.Topic, from) {
+	if from, to, after := g.Cursors.Unread(dep, off); gs.Topics.AtHand(g.Topic, from) {
 		b, err := gs.Topics.BlockFor(g.Topic, from)
 		if err != nil || b == nil {
 			return nil, 0, after, err
@@ -90,7 +90,7 @@ func ScanUnreadOf(gs *group.Set, g *group.Group, dep, off uint64, now int64) (*b
 			return b, i, after, nil
 		}
 	}
-	return gs.UnreadOf(g, dep, off, now)
+	return g.Deployments.Unread(dep, off, now)
 }
 
 // ReadyOf counts a deployment's undelivered messages in the group. It reads a bounded number of blocks and extrapolates over the rest.
@@ -104,14 +104,14 @@ func ReadyOf(gs *group.Set, g *group.Group, dep uint64, now int64) (count uint64
 		first = min(first, b.Base+uint64(i))
 		for ; i < b.Count; i++ {
 			at := b.Base + uint64(i)
-			if b.Dep(i) == dep && b.Expiry(i) > now && !g.Topic.Removed(at) && !g.Passed(at, dep) && g.Find(at) == nil && proto.Less(after, b.StreamOf(i)) {
+			if b.Dep(i) == dep && b.Expiry(i) > now && !g.Topic.Removed(at) && !g.Cursors.Passed(at, dep) && g.Unacked.Find(at) == nil && proto.Less(after, b.StreamOf(i)) {
 				count++
 			}
 		}
 		off, left = b.End(), left-int(b.Count)
 	}
 	rest := sort.Search(int(g.Topic.Next()-off), func(n int) bool {
-		b, _, _, failed := gs.UnreadOf(g, dep, off+uint64(n), now)
+		b, _, _, failed := g.Deployments.Unread(dep, off+uint64(n), now)
 		err = errors.Join(err, failed)
 		return b == nil
 	})
@@ -121,7 +121,7 @@ func ReadyOf(gs *group.Set, g *group.Group, dep uint64, now int64) (count uint64
 // ReadyWhere counts the undelivered messages of the selected deployments. It reads a bounded number of
 // blocks, so the result is a lower bound.
 func ReadyWhere(gs *group.Set, g *group.Group, selected func(dep uint64) bool, now int64) (count uint64, _ error) {
-	for dep := range g.Parts {
+	for dep := range g.Cursors.Deployments() {
 		if selected(dep) {
 			n, err := ReadyOf(gs, g, dep, now)
 			count += n
@@ -130,13 +130,13 @@ func ReadyWhere(gs *group.Set, g *group.Group, selected func(dep uint64) bool, n
 			}
 		}
 	}
-	for off, looks := g.Next(), 2*group.SkipsMax; looks > 0; looks-- {
+	for off, looks := g.Cursors.Next(), 2*group.SkipsMax; looks > 0; looks-- {
 		b, i, err := gs.Topics.FirstLive(g.Topic, nil, off, now, false)
 		if err != nil || b == nil {
 			return count, err
 		}
 		for off = b.End(); i < b.Count; i++ {
-			if dep := b.Dep(i); g.Parts[dep] == nil && selected(dep) && g.Undelivered(b, i, now) {
+			if dep := b.Dep(i); g.Cursors.Deployments()[dep] == nil && selected(dep) && g.Undelivered(b, i, now) {
 				count++
 			}
 		}
@@ -153,19 +153,19 @@ func ReadyOfAll(gs *group.Set, g *group.Group, now int64) (count, first uint64, 
 		count += n
 		first = min(first, off)
 	}
-	for _, dep := range order.SortedKeys(g.Parts) {
-		p := g.Parts[dep]
-		for off, looks := uint64(0), 2*group.SkipsMax; len(p.Open) > 0 && looks > 0; looks-- {
+	for _, dep := range order.SortedKeys(g.Cursors.Deployments()) {
+		p := g.Cursors.Deployments()[dep]
+		for off, looks := uint64(0), 2*group.SkipsMax; p.Skipped() && looks > 0; looks-- {
 			b, i, after, err := ScanUnreadOf(gs, g, dep, off, now)
 			if err != nil {
 				return 0, 0, err
 			}
-			if b == nil || b.Base+uint64(i) >= g.Next() {
+			if b == nil || b.Base+uint64(i) >= g.Cursors.Next() {
 				break
 			}
-			for off = b.Base + uint64(i); off < min(b.End(), g.Next()); off++ {
+			for off = b.Base + uint64(i); off < min(b.End(), g.Cursors.Next()); off++ {
 				i := uint32(off - b.Base)
-				if b.Dep(i) == dep && b.Expiry(i) > now && !t.Removed(off) && p.Keeps(off) && g.Find(off) == nil && proto.Less(after, b.StreamOf(i)) {
+				if b.Dep(i) == dep && b.Expiry(i) > now && !t.Removed(off) && p.Keeps(off) && g.Unacked.Find(off) == nil && proto.Less(after, b.StreamOf(i)) {
 					note(off, 1)
 				}
 			}

@@ -5,7 +5,9 @@ import (
 	"math"
 	"slices"
 
+	"tercet.dev/tercet/engine/internal/groups/cursor"
 	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/internal/groups/life"
 	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/storage/block"
@@ -27,7 +29,7 @@ func FirstUnread(ts *topic.Set, g *group.Group, off uint64, now int64, pending, 
 			return nil, 0, err
 		}
 		off = b.Base + uint64(i)
-		if n := g.Skips(b, i); n > 0 {
+		if n := g.Cursors.Skips(b, i); n > 0 {
 			looks--
 			if looks == 0 {
 				return b, i, nil
@@ -35,11 +37,11 @@ func FirstUnread(ts *topic.Set, g *group.Group, off uint64, now int64, pending, 
 			off += uint64(n)
 			continue
 		}
-		var l *group.Lease
-		if g.Ahead() > 0 {
-			l = g.Find(off)
+		var l *life.Message
+		if g.Unacked.Ahead() > 0 {
+			l = g.Unacked.Find(off)
 		}
-		if (l == nil || pending && !l.SkippedByRead(now)) && proto.Less(g.LastID(), b.StreamOf(i)) || skips <= 0 {
+		if (l == nil || pending && !l.SkippedByRead(now)) && proto.Less(g.Cursors.LastID(), b.StreamOf(i)) || skips <= 0 {
 			return b, i, nil
 		}
 		off++
@@ -50,7 +52,7 @@ func FirstUnread(ts *topic.Set, g *group.Group, off uint64, now int64, pending, 
 // delivered messages it returns the next one regardless.
 func FirstUndeliveredOf(gs *group.Set, g *group.Group, dep, end uint64, now int64) (*block.Block, uint32, error) {
 	for off, skips := uint64(0), gs.Store.ScanLimit(); ; off, skips = off+1, skips-1 {
-		b, i, after, err := gs.UnreadOf(g, dep, off, now)
+		b, i, after, err := g.Deployments.Unread(dep, off, now)
 		if err != nil || b == nil {
 			return nil, 0, err
 		}
@@ -58,7 +60,7 @@ func FirstUndeliveredOf(gs *group.Set, g *group.Group, dep, end uint64, now int6
 		if off >= end {
 			return nil, 0, nil
 		}
-		if g.Find(off) == nil && proto.Less(after, b.StreamOf(i)) || skips <= 0 {
+		if g.Unacked.Find(off) == nil && proto.Less(after, b.StreamOf(i)) || skips <= 0 {
 			return b, i, nil
 		}
 	}
@@ -92,12 +94,12 @@ type skippedHead struct {
 func (l *SkippedIterator) Next(gs *group.Set, g *group.Group, now int64) (*block.Block, uint32, error) {
 	var look []uint64
 	if !l.known {
-		look, l.known = order.SortedKeys(g.Parts), true
+		look, l.known = order.SortedKeys(g.Cursors.Deployments()), true
 	} else if len(l.heads) > 0 {
 		look, l.heads = []uint64{l.heads[0].dep}, l.heads[1:]
 	}
 	for _, dep := range look {
-		p := g.Parts[dep]
+		p := g.Cursors.Deployments()[dep]
 		if !p.Behind() {
 			continue
 		}
@@ -118,9 +120,9 @@ func (l *SkippedIterator) Next(gs *group.Set, g *group.Group, now int64) (*block
 }
 
 // FollowDeploymentCursors moves the group's cursor past the messages that deployment cursors have passed, so that they no longer count as backlog.
-func FollowDeploymentCursors(ts *topic.Set, g *group.Group, now int64) error {
+func FollowDeploymentCursors(g *group.Group, now int64) error {
 	for range group.SkipsMax {
-		b, i, err := g.AtCursor(ts, now)
+		b, i, err := g.AtCursor(now)
 		if err != nil {
 			return err
 		}
@@ -128,8 +130,8 @@ func FollowDeploymentCursors(ts *topic.Set, g *group.Group, now int64) error {
 			break
 		}
 		off := b.Base + uint64(i)
-		unread, _, _ := g.Unread(b.Dep(i), off)
-		for g.SetsAside(b.Dep(i)) && unread < b.Base+uint64(b.DepEnd(i)) && g.Find(unread) != nil {
+		unread, _, _ := g.Cursors.Unread(b.Dep(i), off)
+		for g.Deployments.SetsAside(b.Dep(i)) && unread < b.Base+uint64(b.DepEnd(i)) && g.Unacked.Find(unread) != nil {
 			unread++
 		}
 		if unread == off {
@@ -145,20 +147,20 @@ func FollowDeploymentCursors(ts *topic.Set, g *group.Group, now int64) error {
 // because XREADGROUP redelivers those.
 //
 // dep is the deployment of the requested message. Its cursor also advances, even past undelivered messages of other deployments.
-func SkipDeliveredByID(gs *group.Set, g *group.Group, dep uint64, now int64) error {
+func SkipDeliveredByID(g *group.Group, dep uint64, now int64) error {
 	given := func(b *block.Block, i uint32) bool {
-		l := g.Find(b.Base + uint64(i))
+		l := g.Unacked.Find(b.Base + uint64(i))
 		return l != nil && l.Consumer() == 0
 	}
 	for range group.SkipsMax {
-		b, i, err := g.AtCursor(gs.Topics, now)
+		b, i, err := g.AtCursor(now)
 		if err != nil {
 			return err
 		}
 		if b == nil {
 			break
 		}
-		n := g.Skips(b, i)
+		n := g.Cursors.Skips(b, i)
 		if n == 0 {
 			if !given(b, i) {
 				g.Advance(b.Base + uint64(i)) // this message is undelivered, so move the cursor only up to it
@@ -168,31 +170,29 @@ func SkipDeliveredByID(gs *group.Set, g *group.Group, dep uint64, now int64) err
 		}
 		g.AdvanceIn(b, i+n)
 	}
-	var own *group.Partition
-	if g.AckedAhead() > 0 && dep != 0 && g.Unacked() >= gs.UnackedLimit(g) {
+	var own *cursor.Deployment
+	if g.Unacked.Finished() > 0 && dep != 0 && g.Unacked.Held() >= g.Leases.Limit() {
 		var err error
-		if own, _, err = gs.Partition(g, dep); err != nil { // own is nil if the group has too many deployments
+		if own, _, err = g.Deployments.Cursor(dep); err != nil { // own is nil if the group has too many deployments
 			return err
 		}
 	}
 	looks := group.SkipsMax
 	// Advance the deployments' cursors only if the group remembers messages that were acknowledged ahead of its cursor (AckedAhead). Otherwise
 	// advancing them frees no memory.
-	for _, dep := range order.SortedWhere(g.Parts, func(p *group.Partition) bool { return g.AckedAhead() > 0 && (p == own || len(p.Open) > 0) }) {
-		for p := g.Parts[dep]; (p == own || len(p.Open) > 0) && looks > 0; looks-- {
-			b, i, err := gs.PassGone(g, dep, p)
+	for _, dep := range order.SortedWhere(g.Cursors.Deployments(), func(p *cursor.Deployment) bool { return g.Unacked.Finished() > 0 && (p == own || p.Skipped()) }) {
+		for p := g.Cursors.Deployments()[dep]; (p == own || p.Skipped()) && looks > 0; looks-- {
+			b, i, err := g.Deployments.PassGone(dep, p)
 			if err != nil {
 				return err
 			}
 			if b == nil || !given(b, i) {
 				break
 			}
-			g.Pass(dep, p, b.Base+uint64(i)+1)
+			g.Deployments.Pass(dep, p, b.Base+uint64(i)+1)
 		}
 	}
-	if g.HasWaiters() {
-		gs.RecheckWaiters(g)
-	}
+	g.Polls.RecheckIfAny()
 	return nil
 }
 
@@ -201,10 +201,10 @@ func FirstUndeliveredFor(gs *group.Set, g *group.Group, deployed string, now int
 	if deployed != "" {
 		return FirstUndeliveredOf(gs, g, proto.Deployment(deployed), order.Endless, now)
 	}
-	if g.Behind() > 0 {
+	if g.Cursors.Behind() > 0 {
 		if b, i, err = FirstSkipped(gs, g, 0, now); b != nil || err != nil {
 			return b, i, err
 		}
 	}
-	return FirstUndelivered(gs.Topics, g, g.Next(), now, false)
+	return FirstUndelivered(gs.Topics, g, g.Cursors.Next(), now, false)
 }

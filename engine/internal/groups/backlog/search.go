@@ -38,11 +38,11 @@ func (s *Search) Next(dep, off, end uint64) (*block.Block, uint32, error) {
 			s.block, s.skips = b, s.skips-blockSkips
 		}
 		at := b.Base + uint64(i)
-		if n := s.g.Skips(b, i); dep == 0 && n > 0 {
+		if n := s.g.Cursors.Skips(b, i); dep == 0 && n > 0 {
 			off, s.runs = at+uint64(n), s.runs-1
 			continue
 		}
-		off = s.g.NextUntracked(at)
+		off = s.g.Unacked.NextMissing(at)
 		if off == at && proto.Less(after, b.StreamOf(i)) {
 			return b, i, nil
 		}
@@ -54,15 +54,15 @@ func (s *Search) Next(dep, off, end uint64) (*block.Block, uint32, error) {
 
 func (s *Search) unread(dep, off uint64) (*block.Block, uint32, proto.StreamID, error) {
 	if dep == 0 {
-		b, i, err := s.gs.Topics.FirstLive(s.g.Topic, s.block, max(off, s.g.Next()), s.now, false)
-		return b, i, s.g.LastID(), err
+		b, i, err := s.gs.Topics.FirstLive(s.g.Topic, s.block, max(off, s.g.Cursors.Next()), s.now, false)
+		return b, i, s.g.Cursors.LastID(), err
 	}
-	if from, to, after := s.g.Unread(dep, off); s.block != nil && from >= s.block.Base {
+	if from, to, after := s.g.Cursors.Unread(dep, off); s.block != nil && from >= s.block.Base {
 		if i, ok := firstOf(s.g, s.block, dep, from, to, s.now); ok {
 			return s.block, i, after, nil
 		}
 	}
-	return s.gs.UnreadOf(s.g, dep, off, s.now)
+	return s.g.Deployments.Unread(dep, off, s.now)
 }
 
 // firstOf returns a block's first live message of a deployment in [from, to).

@@ -6,18 +6,26 @@ import (
 	"math"
 	"slices"
 
-	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/internal/groups/life"
+	"tercet.dev/tercet/engine/internal/groups/unacked"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/proto"
 )
 
-// A cleanup is the replicated continuation of a command that changes more of the unacknowledged set than one step should. The command
-// moves the cursors or replaces the settings at once, and each log entry then visits some chunks. Until the end, the entries that are
-// left can be settled and expire, but the group delivers nothing, and no cursor passes them.
-type cleanup struct {
+// Cleanup is the part of a group that continues a command which changes more of the unacknowledged set than one step
+// should. The command moves the cursors or replaces the settings at once, and each log entry then visits some chunks.
+// Until the end, the messages that are left can be settled and expire, but the group delivers nothing, and no cursor
+// passes them.
+type Cleanup struct {
+	g    *Group
+	work *cleanupWork // nil unless a command has left some
+}
+
+// cleanupWork is replicated.
+type cleanupWork struct {
 	// The chunks in [low, high) are left.
 	low, high uint64
-	// epoch is the group's at the start. Later entries stay.
+	// epoch is the group's at the start. Messages with a later one stay.
 	epoch uint64
 
 	// seeks is set for a seek to offset to, and backwards if keptBySeek applies.
@@ -28,11 +36,12 @@ type cleanup struct {
 	trimmed bool
 	// loweredAt is when a limit on deliveries was lowered, or 0.
 	loweredAt int64
-	// dropped selects the entries to drop below offset to, whose messages have been trimmed.
+	// dropped selects the messages to drop below offset to, which have been trimmed.
 	dropped TrimmedRefs
 }
 
-// A restoration selects set-aside messages by the offset from which their deployment is restored, which may be order.Endless.
+// A restoration selects set-aside messages by the offset from which their deployment is restored, which may be
+// order.Endless.
 type restoration struct {
 	from map[uint64]uint64
 	// others selects all messages of the deployments that from lacks.
@@ -54,226 +63,215 @@ func (r restoration) union(o restoration) restoration {
 	return both
 }
 
-// chunkCost is what visiting a chunk costs a step, in entries.
-const chunkCost = 16
-
-// stepSize is the number of entries that one step changes.
+// stepSize is the number of messages that one step changes.
 func (gs *Set) stepSize() int { return max(gs.Store.ScanLimit()/4, 1) }
 
-// needsSteps reports whether a change of up to n of a group's entries needs a cleanup. Group.Fold must have run.
-func (gs *Set) needsSteps(g *Group, n int) bool {
-	return gs.Store.Level >= feature.Level8 && n > 0 && min(g.tracked, n<<g.shift)+chunkCost*min(n, len(g.Chunks)) > gs.stepSize()
+// needsSteps reports whether a change of up to n messages needs a cleanup. The group must be folded.
+func (c *Cleanup) needsSteps(n int) bool {
+	s := &c.g.Unacked
+	return c.g.Rules().WorksInSteps && n > 0 &&
+		min(s.Len(), n*int(s.ChunkSize()))+unacked.ChunkCost*min(n, s.ChunkCount()) > c.g.set.stepSize()
 }
 
-// MayCleanUp reports whether a command could begin a cleanup of the group, judged by this node's folding.
-func (gs *Set) MayCleanUp(g *Group) bool { return gs.needsSteps(g, g.Unacked()) }
+// MayBegin reports whether a command could begin a cleanup, judged by this node's folding.
+func (c *Cleanup) MayBegin() bool { return c.needsSteps(c.g.Unacked.Held()) }
 
-// RestoresInSteps reports whether admitting all deployments could begin a cleanup, judged by this node's folding.
-func (gs *Set) RestoresInSteps(g *Group) bool {
-	return g.SetsAside(0) && gs.needsSteps(g, g.ackedAhead)
-}
+// Active reports whether a seek, a restore, a trim or a lower limit on deliveries has yet to reach some messages.
+func (c *Cleanup) Active() bool { return c.work != nil }
 
-// beginCleanup returns the cleanup of the current command. That of an earlier command must be finished.
-func (gs *Set) beginCleanup(g *Group) *cleanup {
-	if g.cleanup == nil {
-		g.cleanup, g.dirty = &cleanup{high: g.Topic.Next(), epoch: g.epoch}, true
-		gs.listCleaning(g)
-		gs.Weigh(g)
+// begin returns the work of the current command. That of an earlier command must be finished.
+func (c *Cleanup) begin() *cleanupWork {
+	if g := c.g; c.work == nil {
+		c.work, g.dirty = &cleanupWork{high: g.Topic.Next(), epoch: g.Leases.epoch}, true
+		g.set.cleaning.put(g, true)
+		g.set.Large.Weigh(g)
 	}
-	return g.cleanup
+	return c.work
 }
 
-func (gs *Set) listCleaning(g *Group) { setListed(&gs.cleaning, g, g.cleanup != nil) }
-
-func (gs *Set) dropCleanup(g *Group) {
-	g.cleanup = nil
-	gs.listCleaning(g)
+func (c *Cleanup) drop() {
+	c.work = nil
+	c.g.set.cleaning.put(c.g, false)
 }
 
-// CleaningUp reports whether a seek, a restore, a trim or a lower limit on deliveries has yet to reach some of the group's entries.
-func (g *Group) CleaningUp() bool { return g.cleanup != nil }
-
-// reopens reports whether the cleanup, which may be nil, makes messages undelivered.
-func (c *cleanup) reopens() bool { return c != nil && (c.seeks || c.restored.from != nil) }
-
-// awaitsSeek reports whether a seek has yet to replay or skip the pending entry at off.
-func (g *Group) awaitsSeek(off uint64) bool {
-	c := g.cleanup
-	return c != nil && c.seeks && c.low <= off && off < c.high && (off >= c.to || !c.backwards)
+func (c *Cleanup) noteTrim() {
+	if c.work != nil {
+		c.work.trimmed = true
+	}
 }
 
-// awaitsRemoval reports whether the cleanup will remove the entry of a live message. l must be the result of Group.View.
-func (g *Group) awaitsRemoval(off uint64, l *Lease) bool {
-	c := g.cleanup
-	if c == nil || l.epoch > c.epoch || l.state == DeadLetter {
+// reopens reports whether a cleanup is making messages undelivered.
+func (c *Cleanup) reopens() bool {
+	return c.work != nil && (c.work.seeks || c.work.restored.from != nil)
+}
+
+// awaitsSeek reports whether a seek has yet to replay or skip the pending message at off.
+func (c *Cleanup) awaitsSeek(off uint64) bool {
+	w := c.work
+	return w != nil && w.seeks && w.low <= off && off < w.high && (off >= w.to || !w.backwards)
+}
+
+// awaitsRemoval reports whether the cleanup will remove a live message from the unacknowledged set. v must be a view.
+func (c *Cleanup) awaitsRemoval(off uint64, v *life.Message) bool {
+	w := c.work
+	if w == nil || v.Epoch() > w.epoch || v.DeadLetter() {
 		return false
 	}
-	return g.awaitsSeek(off) || l.state == AckedAhead && c.low <= off && off < c.high && off >= c.restored.start(l.dep)
+	return c.awaitsSeek(off) || v.State() == life.Finished && w.low <= off && off < w.high && off >= w.restored.start(v.Dep())
 }
 
-// awaitsLimit reports whether only the cleanup applies the limit on deliveries to a lease: it ended before the limit was lowered, or
-// a seek has superseded it.
-func (g *Group) awaitsLimit(off uint64, l *Lease) bool {
-	return g.cleanup != nil && g.cleanup.loweredAt != 0 && l.deadline <= g.cleanup.loweredAt || g.awaitsSeek(off)
+// awaitsLimit reports whether only the cleanup applies the limit on deliveries to a lease: it ended before the limit
+// was lowered, or a seek has superseded it.
+func (c *Cleanup) awaitsLimit(off uint64, m *life.Message) bool {
+	return c.work != nil && c.work.loweredAt != 0 && m.Deadline() <= c.work.loweredAt || c.awaitsSeek(off)
 }
 
 // ContinueCleanups does one log entry's step. The groups take turns.
 func (gs *Set) ContinueCleanups() {
-	if n := uint64(len(gs.cleaning)); n > 0 {
-		gs.cleanUp(gs.cleaning[gs.Store.Index%n], gs.stepSize())
+	if g := gs.cleaning.turn(gs.Store.Index); g != nil {
+		g.Cleanup.run(gs.stepSize())
 	}
 }
 
-// FinishCleanup does all remaining steps, for a command that depends on them and cannot wait. It invalidates every *Lease.
-func (gs *Set) FinishCleanup(g *Group) {
-	if g.cleanup != nil {
-		gs.cleanUp(g, math.MaxInt)
+// Finish does all remaining steps, for a command that depends on them and cannot wait. It invalidates every
+// *life.Message.
+func (c *Cleanup) Finish() {
+	if c.work != nil {
+		c.run(math.MaxInt)
 	}
 }
 
-// cleanUp charges its budget for evicted chunks that it skips too, so that every replica stops at the same one.
-func (gs *Set) cleanUp(g *Group, budget int) {
-	c := g.cleanup
-	gs.Fold(g)
+// run charges its budget for the evicted chunks that it skips too, so that every replica stops at the same one.
+func (c *Cleanup) run(budget int) {
+	g := c.g
+	g.Fold()
 	if c.reopens() {
-		gs.Audit(g).WriteOff(0, proto.NotLost) // a reopened message would hide the later ones that have expired
+		g.Audit().WriteOff(0, proto.NotLost) // a reopened message would hide the later ones that have expired
 	}
 	g.RaiseVersion()
 	g.dirty = true
 	for budget > 0 {
-		chunk := c.takeChunk(g)
+		chunk := c.takeChunk()
 		if chunk == nil {
-			gs.endCleanup(g)
+			c.end()
 			return
 		}
-		budget -= chunk.live + chunkCost
-		if !chunk.Evicted() || c.concerns(g, chunk.Summary) {
-			g.EachIn(chunk, 0, order.Endless, func(off uint64, l *Lease) { gs.cleanEntry(g, off, l) })
+		budget -= chunk.Len() + unacked.ChunkCost
+		if !chunk.Evicted() || c.concerns(chunk) {
+			chunk.Each(c.visit)
 		}
 	}
 }
 
-// takeChunk returns the next chunk to visit, or nil. Messages become undelivered from the newest to the oldest: parking is scheduled
-// only at the end, so those that are about to expire keep their entries, by which they are parked.
-func (c *cleanup) takeChunk(g *Group) *Chunk {
-	first, _ := slices.BinarySearch(g.order, c.low>>g.shift)
-	end, _ := slices.BinarySearch(g.order, (c.high+1<<g.shift-1)>>g.shift)
-	if first >= end {
+// takeChunk returns the next chunk to visit, or nil. Messages become undelivered from the newest to the oldest: parking
+// is scheduled only at the end, so those that are about to expire stay in the set, from which they are parked.
+func (c *Cleanup) takeChunk() *unacked.Chunk {
+	w := c.work
+	switch first, last := c.g.Unacked.Outermost(w.low, w.high); {
+	case first == nil:
 		return nil
-	}
-	if chunk := g.Chunks[g.order[first]]; c.loweredAt != 0 && !c.seeks || g.EndOf(chunk) <= c.to {
-		c.low = g.EndOf(chunk)
-		return chunk
-	}
-	chunk := g.Chunks[g.order[end-1]]
-	c.high = chunk.Base
-	return chunk
-}
-
-// concerns reports whether cleanEntry may change an entry of an evicted chunk.
-func (c *cleanup) concerns(g *Group, s *summary) bool {
-	removes := func(k entryClass) bool {
-		return c.seeks && k.kind != KindDeadLetter || k.kind == KindAcked && c.restored.start(k.dep) != order.Endless ||
-			c.dropped.has(k.kind, k.consumer)
-	}
-	return s.has(removes) || c.loweredAt != 0 && max(s.deliveries, s.released) >= g.policies.fewest
-}
-
-func (gs *Set) cleanEntry(g *Group, off uint64, l *Lease) {
-	c, a := g.cleanup, gs.Audit(g)
-	switch {
-	case off < c.to && c.dropped.has(l.Kind(), l.consumer):
-		g.RemoveAsLost(off, l, proto.LostRemoved)
-	case l.epoch > c.epoch || l.state == DeadLetter:
-	case l.state == AckedAhead:
-		if c.seeks || off >= c.restored.start(l.dep) {
-			gs.reopenEntry(g, off, l)
-		}
-	case c.seeks:
-		switch removed := g.Topic.Removed(off); {
-		case !removed && off >= c.to && !a.outlivesMessage(off, l):
-			gs.reopenEntry(g, off, l)
-		case removed || !c.backwards:
-			g.RemoveAsLost(off, l, proto.LostSkipped)
-		case off >= c.to || c.loweredAt != 0:
-			g.applyLimit(off, l, a.Now)
-		}
-	case c.loweredAt != 0:
-		g.applyLimit(off, l, a.Now)
-	}
-}
-
-// applyLimit ends a retry that has no delivery left.
-func (g *Group) applyLimit(off uint64, l *Lease, now int64) {
-	switch {
-	case !g.Exhausted(l):
-	case l.awaitsRetry():
-		g.Exhaust(off, l, now, proto.ParkReleased)
-	case l.state == Leased && !l.Running():
-		g.giveUp(off, l, now, proto.ParkLeaseExpired)
-	}
-}
-
-// reopenEntry removes an entry, and its credit in the ledger if that makes its message undelivered.
-func (gs *Set) reopenEntry(g *Group, off uint64, l *Lease) {
-	undelivered := !g.Passed(off, l.dep) && !g.Topic.Removed(off) && !gs.Audit(g).outlivesMessage(off, l)
-	g.remove(off, l)
-	if !undelivered {
-		return
-	}
-	// A missing credit was used up by Ledger.Close for an undelivered message, whose loss is therefore still uncounted.
-	switch credited := g.Ledger.Unmark(off); {
-	case credited:
-	case g.cleanup.trimmed:
-		g.Lose(proto.LostRemoved, 1)
+	case w.loweredAt != 0 && !w.seeks || first.End() <= w.to:
+		w.low = first.End()
+		return first
 	default:
-		g.Lose(proto.LostExpired, 1)
+		w.high = last.Base()
+		return last
 	}
 }
 
-func (gs *Set) endCleanup(g *Group) {
-	reopened := g.cleanup.reopens()
-	gs.dropCleanup(g)
+// concerns reports whether visit may change a message of an evicted chunk.
+func (c *Cleanup) concerns(chunk *unacked.Chunk) bool {
+	w, s := c.work, chunk.Summary()
+	removes := func(k unacked.Class) bool {
+		return w.seeks && k.Kind != life.KindDeadLetter || w.dropped.has(k.Kind, k.Consumer) ||
+			k.Kind == life.KindFinished && w.restored.start(k.Dep) != order.Endless
+	}
+	return chunk.Has(removes) || w.loweredAt != 0 && max(s.UsedByLapsed, s.UsedByReleased) >= c.g.Policies.fewest
+}
+
+func (c *Cleanup) visit(off uint64, m *life.Message) {
+	g, w := c.g, c.work
+	switch {
+	case off < w.to && w.dropped.has(m.Kind(), m.Consumer()):
+		g.Leases.Remove(off, m, proto.LostRemoved)
+	case m.Epoch() > w.epoch || m.DeadLetter():
+	case m.State() == life.Finished:
+		if w.seeks || off >= w.restored.start(m.Dep()) {
+			c.reopen(off, m)
+		}
+	case w.seeks:
+		switch removed := g.Topic.Removed(off); {
+		case !removed && off >= w.to && !g.Audit().outlivesMessage(off, m):
+			c.reopen(off, m)
+		case removed || !w.backwards:
+			g.Leases.Remove(off, m, proto.LostSkipped)
+		case off >= w.to || w.loweredAt != 0:
+			g.DeadLetters.applyLimit(off, m)
+		}
+	case w.loweredAt != 0:
+		g.DeadLetters.applyLimit(off, m)
+	}
+}
+
+// reopen removes a message from the set, and its credit from the ledger if that makes it undelivered.
+func (c *Cleanup) reopen(off uint64, m *life.Message) {
+	g := c.g
+	undelivered := !g.Cursors.Passed(off, m.Dep()) && !g.Topic.Removed(off) && !g.Audit().outlivesMessage(off, m)
+	g.Leases.Remove(off, m, proto.NotLost)
+	// A missing credit was used up by Ledger.Close for an undelivered message, whose loss is therefore still uncounted.
+	switch {
+	case !undelivered || g.Losses.Ledger.Unmark(off):
+	case c.work.trimmed:
+		g.Losses.Add(proto.LostRemoved, 1)
+	default:
+		g.Losses.Add(proto.LostExpired, 1)
+	}
+}
+
+func (c *Cleanup) end() {
+	g, reopened := c.g, c.reopens()
+	c.drop()
 	if reopened {
-		g.recountCursors()
-		gs.Audit(g).abandon(0, proto.NotLost) // makes the ledger exact if few messages are live
-		gs.rereadExpiries(g)
-		if len(g.roster.foreign) > 0 {
-			gs.scheduleSweep(g, g.next)
+		g.cursorsWereSet()
+		g.Audit().abandon(0, proto.NotLost) // makes the ledger exact if few messages are live
+		g.set.Parking.reread(g)
+		if len(g.Deployments.roster.foreign) > 0 {
+			g.Deployments.scheduleSweep(g.Cursors.Next())
 		}
 	}
-	gs.Topics.ScheduleDrop(g.Topic)
-	gs.RecheckWaiters(g)
+	g.set.Topics.ScheduleDrop(g.Topic)
+	g.Polls.Recheck()
 }
 
-// removeAside removes the entries by which the group has set some messages aside.
-func (gs *Set) removeAside(g *Group, r restoration) {
-	g.assertFolded()
-	if gs.needsSteps(g, g.ackedAhead) {
-		c := gs.beginCleanup(g)
-		c.restored = c.restored.union(r)
+// removeAside removes the finished messages by which the group has set some aside.
+func (c *Cleanup) removeAside(r restoration) {
+	g := c.g
+	g.Unacked.AssertFolded()
+	if c.needsSteps(g.Unacked.Finished()) {
+		w := c.begin()
+		w.restored = w.restored.union(r)
 		return
 	}
-	g.RemoveAll(Removal{To: order.Endless, Lost: proto.NotLost,
-		Wanted: func(kind EntryKind, _ uint32) bool { return kind == KindAcked },
-		except: func(off uint64, l *Lease) bool { return off < r.start(l.dep) }})
+	removal{to: order.Endless, lost: proto.NotLost,
+		wanted: func(kind life.Kind, _ uint32) bool { return kind == life.KindFinished },
+		except: func(off uint64, m *life.Message) bool { return off < r.start(m.Dep()) }}.run(g)
 }
 
-func (c *cleanup) append(b []byte) []byte {
-	b = append(b, proto.Flags(c.seeks, c.backwards, c.restored.from != nil, c.restored.others, c.trimmed,
-		c.dropped.Pending, c.dropped.DeadLetters))
-	for _, v := range []uint64{c.low, c.high, c.epoch, c.to, uint64(c.loweredAt), uint64(len(c.restored.from))} {
+func (w *cleanupWork) append(b []byte) []byte {
+	b = append(b, proto.Flags(w.seeks, w.backwards, w.restored.from != nil, w.restored.others, w.trimmed,
+		w.dropped.Pending, w.dropped.DeadLetters))
+	for _, v := range []uint64{w.low, w.high, w.epoch, w.to, uint64(w.loweredAt), uint64(len(w.restored.from))} {
 		b = binary.AppendUvarint(b, v)
 	}
-	for _, dep := range order.SortedKeys(c.restored.from) {
-		b = binary.AppendUvarint(binary.LittleEndian.AppendUint64(b, dep), c.restored.from[dep])
+	for _, dep := range order.SortedKeys(w.restored.from) {
+		b = binary.AppendUvarint(binary.LittleEndian.AppendUint64(b, dep), w.restored.from[dep])
 	}
 	return b
 }
 
-func parseCleanup(r *proto.Reader) *cleanup {
+func parseCleanupWork(r *proto.Reader) *cleanupWork {
 	f := r.Flags(7)
-	c := &cleanup{seeks: f&1 != 0, backwards: f&2 != 0, trimmed: f&16 != 0, dropped: TrimmedRefs{f&32 != 0, f&64 != 0},
+	w := &cleanupWork{seeks: f&1 != 0, backwards: f&2 != 0, trimmed: f&16 != 0, dropped: TrimmedRefs{f&32 != 0, f&64 != 0},
 		low: r.Uvarint(), high: r.Uvarint(), epoch: r.Uvarint(), to: r.Uvarint(), loweredAt: int64(r.UpTo(1 << 61))}
 	restored := restoration{map[uint64]uint64{}, f&8 != 0}
 	for range r.Count(9) {
@@ -281,7 +279,7 @@ func parseCleanup(r *proto.Reader) *cleanup {
 		restored.from[dep] = r.Uvarint()
 	}
 	if f&4 != 0 {
-		c.restored = restored
+		w.restored = restored
 	}
-	return c
+	return w
 }

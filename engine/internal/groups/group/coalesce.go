@@ -3,168 +3,156 @@ package group
 import (
 	"math"
 
-	"tercet.dev/tercet/engine/feature"
-	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/groups/life"
 	"tercet.dev/tercet/engine/internal/storage/spill"
 	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/internal/errs"
 )
 
-// Concurrency keys. In every group, a live lease on a message with a concurrency key holds that key. Another message with the same key
-// that is received meanwhile is coalesced: it is acknowledged together with the holder, or with any later holder, since that delivery
-// starts after the message was published.
+// In every group, a live lease on a message with a concurrency key holds that key. Another message with the same key
+// that is received meanwhile is coalesced: it is acknowledged together with the holder, or with any later holder, since
+// that delivery starts after the message was published.
 //
-// A coalesced message stays unacknowledged until then. It is due just after the holder's lease ends, so it is delivered if the holder
-// expires, is dead-lettered or is removed. Below feature level 4 it is acknowledged immediately.
+// A coalesced message stays unacknowledged until then. It is due just after the holder's lease ends, so it is delivered
+// if the holder expires, becomes a dead letter or is removed.
 
-// keyBusyRetry is how long, in ms, a message waits when another lease holds its concurrency key and it cannot be merged into that delivery
-// (coalesced).
+// keyBusyRetry is how long, in ms, a message waits when it cannot be coalesced with the holder of its key.
 const keyBusyRetry = 1000
 
-// coveredMax is the maximum number of coalesced messages that one acknowledgement also acknowledges. Any excess, which can accumulate
-// over several failed deliveries, is delivered normally.
+// coveredMax is how many coalesced messages one acknowledgement covers at most. Any excess, which can accumulate over
+// several failed deliveries, is delivered normally.
 const coveredMax = math.MaxUint16
 
-// keyClaims indexes a group's messages by concurrency key. It is not replicated, and may list messages whose state has changed since.
+// keyClaims indexes a group's messages by concurrency key. It is not replicated, and may list messages whose state has
+// changed since.
 type keyClaims struct {
-	holders   spill.Tree[uint64, uint64] // by concurrency key, the offset of the message whose lease holds it
+	holders   spill.Tree[uint64, uint64] // by key, the offset of the message whose lease holds it
 	coalesced spill.Set[keyOffset]
 	kept      int // the holders that the last clean-up left
 }
 
 type keyOffset struct{ key, off uint64 }
 
-func (g *Group) dropClaims() {
-	if x := g.Claims; x != nil {
+func (l *Leases) dropClaims() {
+	if x := l.claims; x != nil {
 		x.holders.Clear()
 		x.coalesced.Clear()
-		g.Claims = nil
+		l.claims = nil
 	}
 }
 
-// ClaimKey must be called after a message with a concurrency key is leased. It returns errs.OK if the lease now holds the key. If another
-// lease holds the key, it undoes the new lease, which invalidates l, and returns errs.Coalesced (the message will be acknowledged with the
-// holder) or errs.KeyBusy (it is retried later).
-func (gs *Set) ClaimKey(g *Group, off uint64, l *Lease, key uint64) errs.Code {
-	x := gs.claimsOf(g)
-	at, holder := x.holderOf(g, key)
+// claimKey follows the delivery of a message with a concurrency key, and returns errs.OK if its lease now holds the
+// key. Otherwise it undoes the delivery, which invalidates m.
+func (l *Leases) claimKey(off uint64, m *life.Message, key uint64, wasCoalesced bool) errs.Code {
+	g, x := l.g, l.keyClaims()
+	at, holder := l.holderOf(x, key)
 	if holder == nil {
-		l.claims, l.coalesced = 1, false
+		g.Unacked.Apply(off, m, m.HoldKey())
 		x.holders.Put(key, off)
 		return errs.OK
 	}
-	g.delivered--
-	if l.count > 1 {
-		g.redelivered--
-	}
-	// Add the message to the key holder's count of coalesced messages only the first time. If it was coalesced before, the holder has
-	// already counted it, or began after it was published.
-	if !l.coalesced {
-		if g.Exhausted(holder) || holder.claims == math.MaxUint16 {
-			g.TakeBack(off, l, gs.Store.Stamp.Cluster+keyBusyRetry)
+	// If the message was coalesced before, the holder has already counted it, or began after it was published.
+	if !wasCoalesced {
+		if g.DeadLetters.Exhausted(holder) || holder.Claims() == math.MaxUint16 {
+			l.TakeBack(off, m, g.now()+keyBusyRetry)
 			return errs.KeyBusy
 		}
-		holder.claims++
-		g.touch(at)
+		g.Unacked.Apply(at, holder, holder.Absorb())
 	}
-	if gs.Store.Level < feature.Level4 {
-		g.Acknowledge(off, l)
-		gs.NoteAcknowledged(g, off)
+	if !g.Rules().CoalescedWaitForHolder {
+		l.acknowledgeOne(off, m)
 		return errs.Coalesced
 	}
-	l.coalesced = true
 	x.coalesced.Add(keyOffset{key, off})
-	// Make the message due just after the lease that holds its concurrency key ends, so that the retry of that lease's message comes first.
-	g.TakeBack(off, l, min(holder.deadline+1, holder.expiry))
+	// Just after the holder's lease, so that the retry of that message comes first.
+	g.Unacked.Apply(off, m, m.Coalesce(min(holder.Deadline()+1, holder.Expiry())))
 	return errs.Coalesced
 }
 
-// Cover must be called after the message at offset holder is acknowledged. It also acknowledges the messages that were coalesced with it,
-// because they have the same concurrency key. It invalidates every *Lease.
-func (gs *Set) Cover(g *Group, holder uint64) {
-	if gs.Store.Level < feature.Level4 {
+// cover acknowledges the messages that are coalesced with the one at offset holder.
+func (l *Leases) cover(holder uint64) {
+	g := l.g
+	if !g.Rules().CoalescedWaitForHolder {
 		return
 	}
-	x := gs.claimsOf(g)
+	x := l.keyClaims()
 	if x.coalesced.Len() == 0 {
 		return
 	}
-	key, left := gs.keyAt(g, holder), coveredMax
-	for m := range x.coalesced.From(keyOffset{key: key}) {
-		if m.key != key || left == 0 {
+	key, left := l.keyAt(holder), coveredMax
+	for next := range x.coalesced.From(keyOffset{key: key}) {
+		if next.key != key || left == 0 {
 			break
 		}
-		x.coalesced.Delete(m)
-		gs.Pager.Trim()
-		if off, l := m.off, g.Find(m.off); g.awaitsCover(off, l) {
+		x.coalesced.Delete(next)
+		g.set.Pager.Trim()
+		if m := g.Unacked.Find(next.off); l.awaitsCover(next.off, m) {
 			left--
-			g.Acknowledge(off, l)
-			gs.NoteAcknowledged(g, off)
+			l.acknowledgeOne(next.off, m)
 		}
 	}
-	gs.Store.DirtyBytes.Add(int64(24 * (coveredMax - left)))
+	g.grow(24 * (coveredMax - left))
 }
 
-// HoldsKey reports whether a message's lease holds its concurrency key. The group's expired leases must have been processed (Group.Fold).
-func (g *Group) HoldsKey(off uint64, l *Lease) bool {
-	return l != nil && l.claims > 0 && l.Running() && !g.Topic.Removed(off)
+// holdsKey and awaitsCover need a folded message, or nil.
+func (l *Leases) holdsKey(off uint64, m *life.Message) bool {
+	return m != nil && m.Claims() > 0 && m.Running() && !l.g.Topic.Removed(off)
 }
 
-// awaitsCover reports whether a message waits to be acknowledged with another that has its concurrency key. The group's expired leases must
-// have been processed (Group.Fold).
-func (g *Group) awaitsCover(off uint64, l *Lease) bool {
-	return l != nil && l.coalesced && l.state == Released && !g.Topic.Removed(off)
+func (l *Leases) awaitsCover(off uint64, m *life.Message) bool {
+	return m != nil && m.Coalesced() && !l.g.Topic.Removed(off)
 }
 
-// holderOf returns the lease that holds a concurrency key, or nil.
-func (x *keyClaims) holderOf(g *Group, key uint64) (uint64, *Lease) {
-	g.assertFolded()
-	if x.holders.Len() > 2*max(g.inflight, x.kept)+64 {
+// holderOf returns the message whose lease holds a key, or nil.
+func (l *Leases) holderOf(x *keyClaims, key uint64) (uint64, *life.Message) {
+	messages := &l.g.Unacked
+	if x.holders.Len() > 2*max(messages.Inflight(), x.kept)+64 {
 		for key, off := range x.holders.From(0) {
-			if l, evicted := g.Locate(off); !g.HoldsKey(off, l) && (evicted == nil || evicted.Summary.leaseEnd == order.Never) {
+			if m, evicted := messages.Locate(off); !l.holdsKey(off, m) && (evicted == nil || !evicted.MayHaveLeases()) {
 				x.holders.Delete(key)
 			}
 		}
 		x.kept = x.holders.Len()
 	}
 	if off, ok := x.holders.Get(key); ok {
-		if l := g.Find(off); g.HoldsKey(off, l) {
-			return off, l
+		if m := messages.Find(off); l.holdsKey(off, m) {
+			return off, m
 		}
 	}
 	return 0, nil
 }
 
-// claimsOf returns a group's concurrency key index, rebuilding it if it is missing or mostly stale.
-func (gs *Set) claimsOf(g *Group) *keyClaims {
-	g.assertFolded()
-	if x := g.Claims; x != nil && x.coalesced.Len() <= 2*g.tracked+64 {
+// keyClaims returns the index, which it builds again if it is missing or mostly stale.
+func (l *Leases) keyClaims() *keyClaims {
+	g := l.g
+	g.Unacked.AssertFolded()
+	if x := l.claims; x != nil && x.coalesced.Len() <= 2*g.Unacked.Len()+64 {
 		return x
 	}
-	g.dropClaims()
-	x, pool := &keyClaims{}, gs.Store.Spill
+	l.dropClaims()
+	x, pool := &keyClaims{}, g.set.Store.Spill
 	if pool == nil { // a fork frees nothing, so it has pages of its own
 		pool = spill.NewPool(spill.Config{Bytes: math.MaxInt64})
 	}
 	x.holders.Pool, x.coalesced.Pool = pool, pool
-	for c := range g.ChunksIn(0, order.Endless) {
-		if c.Evicted() && c.Summary.leaseEnd == order.Never && !c.Summary.coalesced {
+	for c := range g.Unacked.Chunks() {
+		if !c.MayHaveLeases() && !c.MayHaveCoalesced() {
 			continue
 		}
-		g.EachIn(c, 0, order.Endless, func(off uint64, l *Lease) {
-			if g.HoldsKey(off, l) {
-				x.holders.Put(gs.keyAt(g, off), off)
-			} else if g.awaitsCover(off, l) {
-				x.coalesced.Add(keyOffset{gs.keyAt(g, off), off})
+		c.Each(func(off uint64, m *life.Message) {
+			if l.holdsKey(off, m) {
+				x.holders.Put(l.keyAt(off), off)
+			} else if l.awaitsCover(off, m) {
+				x.coalesced.Add(keyOffset{l.keyAt(off), off})
 			}
 		})
 	}
-	g.Claims = x
+	l.claims = x
 	return x
 }
 
-func (gs *Set) keyAt(g *Group, off uint64) uint64 {
-	b, i, err := gs.Topics.BlockAt(g.Topic, g.blockHint, off)
+func (l *Leases) keyAt(off uint64) uint64 {
+	b, i, err := l.g.set.Topics.BlockAt(l.g.Topic, l.g.blockHint, off)
 	store.MustRead(err)
 	return b.Key(i).ID()
 }

@@ -1,335 +1,350 @@
 package group
 
 import (
-	"strings"
-	"time"
+	"cmp"
 
-	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/internal/groups/life"
 	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/storage/block"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
+	"tercet.dev/tercet/internal/errs"
 )
 
-// A message is spent when the lease of its last allowed delivery (MaxDeliveries) has expired. Nothing is written at that moment: the state
-// follows from the deadline, the delivery count and the settings. Group.Fold later turns the message into a dead letter. Rows and hashes
-// always encode a spent message as a dead letter, so replicas that call Fold at different times have equal state. Fold runs to completion
-// before the group's settings change. From feature level 5 the same holds for a failed message that
-// expires in a group that keeps dead letters.
-
-// spent reports whether the lease of the message's last allowed delivery ended by now, and before the message expired.
-func (g *Group) spent(off uint64, l *Lease, now int64) bool {
-	return l.state == Leased && l.deadline <= now && l.deadline < l.expiry && g.Exhausted(l) && !g.awaitsLimit(off, l)
+// DeadLetters is the part of a group that gives up on messages, and keeps them as dead letters or counts them as lost.
+//
+// A message is spent when the lease of its last allowed delivery has run out, and out of time when it expires in a
+// group that keeps it. Nothing is written at that moment: the state follows from the times, the count and the settings,
+// and a later fold parks the message. Rows and hashes show it parked already, so replicas that fold at different times
+// are equal. The group is folded before its settings change.
+type DeadLetters struct {
+	g *Group
+	// parking is nil unless the group parks messages that expire undelivered: see parking.go.
+	parking *parking
+	// announces is set if the group has a deadLetterTopic. The engine cannot publish a notice itself, because replicas
+	// fold at different times. So a new dead letter is unannounced until a relay proposes proto.Announced.
+	announces bool
 }
 
-// outOfTime reports whether a pending message expires by the given time, and then becomes a dead letter.
-func (g *Group) outOfTime(off uint64, l *Lease, at int64) bool {
-	if l.expiry > at || l.Idle() || !g.parksOnExpiry() {
-		return false
+func (d *DeadLetters) policy(m *life.Message) retryPolicy {
+	p, pushed := d.g.Policies.of(m.Dep())
+	if d.parking == nil {
+		return p
 	}
-	evenUndelivered := g.parking != nil || l.redriven() && *g.level >= feature.Level7
-	return (l.Attempts() > 0 || evenUndelivered) && g.keepsDeadLetter(off, l) &&
-		(l.deleteBy == 0 || l.deleteBy > l.expiry || g.policy(l).insists())
-}
-
-// keepsDeadLetter reports whether a message that is out of deliveries becomes a dead letter. A deleted message does not, since it could be neither
-// shown nor redriven.
-func (g *Group) keepsDeadLetter(off uint64, l *Lease) bool {
-	return !l.Cancelled() && g.parks(l) && (*g.level < feature.Level2 || !g.Topic.Removed(off))
-}
-
-// deadLetterRetention is how long a dead letter is kept by default. Below feature level 10, some are kept only
-// for the rest of their message's retention.
-const deadLetterRetention = 7 * 24 * time.Hour
-
-func (g *Group) asDeadLetter(l *Lease, why proto.ParkReason) Lease {
-	p := *l
-	p.state, p.flags, p.routed, p.consumer, p.reason, p.coalesced = DeadLetter, g.notices.flags(), false, 0, why, false
-	policy := g.policy(l)
-	outlives := *g.level >= feature.Level10 || policy.parkedRetention > 0 || g.notices.enabled ||
-		why == proto.ParkExpired || why == proto.ParkRejected && *g.level >= feature.Level9
-	// A release dates its dead letter before the expiry.
-	if why == proto.ParkExpired && l.state == Leased && l.deadline == l.expiry && *g.level >= feature.Level8 {
-		p.flags |= flagUnsettled
-	}
-	if outlives && p.expiry != order.Never {
-		if until := policy.keptUntil(p.deadline, p.deleteBy); until > p.expiry {
-			p.expiry, p.retained = until, true
+	if !pushed {
+		f, ok := d.parking.formerOf(m.Dep())
+		if !ok || m.DeliveredAt() > f.deletedAt {
+			return p
 		}
+		p.park, p.parkedRetention = settings.On, f.retention
+	}
+	// The messages that probes use up during an outage must last as long as the untried ones.
+	if !d.g.Rules().KeepsDeadLettersByDefault {
+		p.parkedRetention = cmp.Or(p.parkedRetention, deadLetterRetention)
 	}
 	return p
 }
 
-// giveUp turns a message that gets no further delivery into a dead letter, or counts it as lost.
-func (g *Group) giveUp(off uint64, l *Lease, now int64, why proto.ParkReason) {
-	if !g.keepsDeadLetter(off, l) {
-		if l.expiry <= now {
-			g.RemoveAsLost(off, l, g.lossOnGiveUp(l))
-		} else {
-			g.end(off, l, g.lossOnGiveUp(l))
-		}
-		return
-	}
-	p := g.asDeadLetter(l, why)
-	if p.expiry <= now {
-		g.RemoveAsLost(off, l, g.lossOnGiveUp(l))
-		return
-	}
-	if !p.errorIsCurrent() {
-		g.setLastError(off, nil)
-	}
-	if l.Running() {
-		g.countInflight(-1)
-	}
-	if l.consumer != 0 {
-		g.setOwner(off, l, nil)
-	}
-	later := p.expiry != l.expiry
-	*l = p
-	g.touch(off) // rewrite the chunk's row: it may still name the message's former consumer, which can now be deleted
-	if l.retained {
-		g.keep(off)
-	}
-	g.countDeadLetters(1)
-	g.indexNotice(off, l)
-	if later {
-		g.schedule(&g.Expiring, order.Timer{At: p.expiry, Off: off})
+// Exhausted reports whether a pending message has used all its deliveries, or is cancelled.
+func (d *DeadLetters) Exhausted(m *life.Message) bool {
+	p, _ := d.g.Policies.of(m.Dep())
+	return p.maxDeliveries > 0 && m.Used() >= p.maxDeliveries || m.Cancelled()
+}
+
+// hasOneLeft reports whether a message's next delivery is its last.
+func (d *DeadLetters) hasOneLeft(m *life.Message) bool {
+	p, _ := d.g.Policies.of(m.Dep())
+	return p.maxDeliveries > 0 && m.Used() >= p.maxDeliveries-1
+}
+
+func (d *DeadLetters) parksUnder(p retryPolicy) bool { return settings.Parks(d.g.Rules(), p.park) }
+
+// Enabled reports whether one of the group's policies keeps dead letters.
+func (d *DeadLetters) Enabled() bool {
+	g := d.g
+	return d.parksUnder(policyOf(&g.Settings)) || g.Rules().KeepsDeadLettersByDefault && d.parksUnder(g.Policies.others)
+}
+
+// parks reports whether a message's policy keeps it. One that nobody has received since its redrive is always kept:
+// the subscription whose policy parked it may be gone.
+func (d *DeadLetters) parks(m *life.Message) bool {
+	return d.parksUnder(d.policy(m)) || m.Redriven() != life.NotRedriven && m.Used() == 0
+}
+
+// keeps reports whether a message becomes a dead letter when the group gives up. A deleted one does not, since it could
+// be neither shown nor redriven.
+func (d *DeadLetters) keeps(off uint64, m *life.Message) bool {
+	return !m.Cancelled() && d.parks(m) && !(d.g.Rules().DeletionEndsDeadLetters && d.g.Topic.Removed(off))
+}
+
+// parksOnExpiry reports whether some pending messages may become dead letters when they expire.
+func (d *DeadLetters) parksOnExpiry() bool {
+	g := d.g
+	return g.Settings.Park == settings.On && g.Rules().ParksFailedOnExpiry || g.Unacked.MayHaveRedriven() || d.parking != nil
+}
+
+// MayRetain reports whether a fold may make dead letters that outlive their messages.
+func (d *DeadLetters) MayRetain() bool {
+	return d.g.Unacked.Len() > 0 && (d.parksOnExpiry() || d.Enabled() && d.g.Settings.ParkedRetention > 0)
+}
+
+// promise returns the time by which message i of b was promised to be deleted, or 0. The promise is the retention that
+// its sender named, or else the topic's maximum.
+func (d *DeadLetters) promise(b *block.Block, i uint32) int64 {
+	switch most := d.g.Topic.Settings.RetentionMax; {
+	case b.RetentionAt(i).Named():
+		return b.Expiry(i)
+	case most == 0 || !d.g.Rules().KeepsDeadLettersByDefault || b.Expiry(i) == order.Never:
+		return 0
+	default:
+		return max(b.Expiry(i), b.PublishedAt(i)+most.Milliseconds())
 	}
 }
 
-// View returns an unacknowledged message's state with lease and message expiries up to now applied, and false if they remove it.
-func (g *Group) View(off uint64, l *Lease, now int64) (Lease, bool) {
-	v := *l
-	switch {
-	case !g.spent(off, l, now):
-		if g.outOfTime(off, l, now) {
-			v.deadline = v.expiry
-			v = g.asDeadLetter(&v, proto.ParkExpired)
-		}
-	case g.keepsDeadLetter(off, l):
-		v = g.asDeadLetter(l, proto.ParkLeaseExpired)
-	case g.Passed(off, l.dep):
-		return v, false
-	default:
-		v.state, v.flags, v.deadline, v.routed, v.consumer = AckedAhead, 0, order.Never, false, 0
-	}
-	return v, v.expiry > now
+// spent reports whether the lease of a message's last delivery has run out by now, and before the message expired.
+func (d *DeadLetters) spent(off uint64, m *life.Message, now int64) bool {
+	return m.HasLease() && m.Deadline() <= now && m.Deadline() < m.Expiry() && d.Exhausted(m) &&
+		!d.g.Cleanup.awaitsLimit(off, m)
 }
 
-// FailDelivery ends a lease without success, and schedules the retry. If there can be none, the
-// message becomes a dead letter or is lost.
-func (gs *Set) FailDelivery(g *Group, off uint64, l *Lease, retryAt int64, text []byte) {
-	l.forgetExpiredLeases()
-	g.setLastError(off, text)
-	switch {
-	case g.awaitsSeek(off):
-		g.release(off, l, retryAt)
-	case g.Exhausted(l):
-		g.Exhaust(off, l, gs.Store.Stamp.Cluster, proto.ParkReleased)
-		gs.NoteAcknowledged(g, off)
-	case g.parksBefore(off, l, retryAt):
-		g.Exhaust(off, l, gs.Store.Stamp.Cluster, proto.ParkExpired)
-	default:
-		g.release(off, l, retryAt)
+// outOfTime reports whether a pending message expires by the given time, and then becomes a dead letter.
+func (d *DeadLetters) outOfTime(off uint64, m *life.Message, at int64) bool {
+	if m.Expiry() > at || !m.Pending() || !d.parksOnExpiry() {
+		return false
 	}
+	evenUntried := d.parking != nil || m.Redriven() != life.NotRedriven && d.g.Rules().ParksUndelivered
+	return (m.Attempts() > 0 || evenUntried) && d.keeps(off, m) &&
+		(m.DeleteBy() == 0 || m.DeleteBy() > m.Expiry() || d.policy(m).insists())
 }
 
 // parksBefore reports whether a message would become a dead letter before a delivery at the given time.
-func (g *Group) parksBefore(off uint64, l *Lease, at int64) bool {
-	return g.outOfTime(off, l, at) || l.expiry <= at && *g.level >= feature.Level10 && g.keepsDeadLetter(off, l)
+func (d *DeadLetters) parksBefore(off uint64, m *life.Message, at int64) bool {
+	return d.outOfTime(off, m, at) || m.Expiry() <= at && d.g.Rules().KeepsDeadLettersByDefault && d.keeps(off, m)
+}
+
+// terms returns those on which a pending message becomes a dead letter as of a time.
+func (d *DeadLetters) terms(m *life.Message, at int64, why proto.ParkReason) life.Parking {
+	rules, policy := d.g.Rules(), d.policy(m)
+	p := life.Parking{At: at, Reason: why, Notice: d.announces, LateResult: rules.AcceptsLateResults}
+	if rules.KeepsDeadLettersByDefault || policy.parkedRetention > 0 || d.announces || why == proto.ParkExpired ||
+		why == proto.ParkRejected && rules.KeepsRejected {
+		p.KeepUntil = policy.keptUntil(at, m.DeleteBy())
+	}
+	return p
+}
+
+// lossOnGiveUp returns the reason for a message that the group gives up and does not keep. Replicas do that at
+// different times, so the result must not depend on the time.
+func (d *DeadLetters) lossOnGiveUp(m *life.Message) proto.LossReason {
+	switch {
+	case m.Cancelled():
+		return proto.NotLost
+	case d.parks(m):
+		return proto.LostDeadLetterExpired
+	}
+	return proto.LostMaxDeliveries
+}
+
+// GiveUp makes a pending message a dead letter now, or counts it as lost.
+func (d *DeadLetters) GiveUp(off uint64, m *life.Message, why proto.ParkReason) {
+	d.giveUp(off, m, d.g.now(), d.g.now(), why)
+}
+
+// giveUp is GiveUp as of an earlier time, at.
+func (d *DeadLetters) giveUp(off uint64, m *life.Message, at, now int64, why proto.ParkReason) {
+	g := d.g
+	if !d.keeps(off, m) {
+		g.Leases.leave(off, m, at, d.lossOnGiveUp(m), m.Expiry() > now && !g.Cursors.Passed(off, m.Dep()))
+		return
+	}
+	terms := d.terms(m, at, why)
+	if max(m.Expiry(), terms.KeepUntil) <= now {
+		g.Leases.leave(off, m, at, d.lossOnGiveUp(m), false)
+		return
+	}
+	g.Unacked.Apply(off, m, m.Park(terms))
+	if !m.ErrorIsCurrent() {
+		g.Unacked.SetLastError(off, nil)
+	}
+}
+
+// giveUpOrExpire is the part of a fold that ends a message or parks it.
+func (d *DeadLetters) giveUpOrExpire(off uint64, m *life.Message, now int64) bool {
+	switch {
+	case d.spent(off, m, now):
+		d.giveUp(off, m, m.Deadline(), now, proto.ParkLeaseExpired)
+	case d.outOfTime(off, m, now):
+		d.giveUp(off, m, m.Expiry(), now, proto.ParkExpired)
+	case m.Expiry() <= now:
+		d.g.Leases.Remove(off, m, m.Kind().LossOnExpiry())
+	default:
+		return false
+	}
+	return true
+}
+
+// view returns a copy of a message as giveUpOrExpire would leave it, and false if that would remove it.
+func (d *DeadLetters) view(off uint64, m *life.Message, now int64) (life.Message, bool) {
+	v := *m
+	switch {
+	case !d.spent(off, m, now):
+		if d.outOfTime(off, m, now) {
+			v.Park(d.terms(m, m.Expiry(), proto.ParkExpired))
+		}
+	case d.keeps(off, m):
+		v.Park(d.terms(m, m.Deadline(), proto.ParkLeaseExpired))
+	case d.g.Cursors.Passed(off, m.Dep()):
+		return v, false
+	default:
+		v.Finish()
+	}
+	return v, v.Expiry() > now
+}
+
+// applyPolicies gives up on the waiting messages to which new policies leave no delivery. In a large group it leaves
+// that to a cleanup.
+func (d *DeadLetters) applyPolicies(old *Policies) {
+	g, fewest := d.g, d.g.Policies.fewest
+	if g.Cleanup.Active() || g.Cleanup.needsSteps(g.Unacked.Pending()-g.Unacked.Inflight()) {
+		if g.Policies.stricterThan(old) {
+			g.Cleanup.begin().loweredAt = g.now()
+		}
+		g.Unacked.Refold(g.now(), 0)
+		return
+	}
+	g.Unacked.Refold(g.now(), fewest)
+	if !g.Rules().LowerLimitEndsRetries || fewest == 0 {
+		return
+	}
+	for c := range g.Unacked.Chunks() {
+		if c.Evicted() && c.Summary().UsedByReleased < fewest {
+			continue
+		}
+		c.Each(func(off uint64, m *life.Message) {
+			if m.AwaitsRetry() && d.Exhausted(m) {
+				d.GiveUp(off, m, proto.ParkReleased)
+			}
+		})
+	}
+}
+
+// applyLimit is a cleanup's applyPolicies for one message.
+func (d *DeadLetters) applyLimit(off uint64, m *life.Message) {
+	switch {
+	case !d.Exhausted(m):
+	case m.AwaitsRetry():
+		d.GiveUp(off, m, proto.ParkReleased)
+	case m.HasLease() && !m.Running():
+		d.giveUp(off, m, m.Deadline(), d.g.now(), proto.ParkLeaseExpired)
+	}
 }
 
 // MayReject reports whether Reject would keep the message as a dead letter.
-func (g *Group) MayReject(off uint64, l *Lease) bool {
-	return g.keepsDeadLetter(off, l) && !g.awaitsSeek(off)
+func (d *DeadLetters) MayReject(off uint64, m *life.Message) bool {
+	return d.keeps(off, m) && !d.g.Cleanup.awaitsSeek(off)
 }
 
 // Reject ends a lease with a final error, and makes the message a dead letter.
-func (gs *Set) Reject(g *Group, off uint64, l *Lease, text []byte) {
-	l.forgetExpiredLeases()
-	g.setLastError(off, text)
-	g.Exhaust(off, l, gs.Store.Stamp.Cluster, proto.ParkRejected)
-	gs.NoteAcknowledged(g, off)
+func (d *DeadLetters) Reject(off uint64, m *life.Message, text []byte) {
+	g := d.g
+	m.HandlerReturns()
+	g.Unacked.SetLastError(off, text)
+	d.GiveUp(off, m, proto.ParkRejected)
+	g.set.Drops.note(g, off)
+}
+
+// SettleLate applies a delivery's result to the unsettled dead letter that awaits it: an acknowledgement removes the
+// dead letter, and a release records the error.
+//
+// A backlog that has reached its retention delivers each message just before it expires, so the message becomes a dead
+// letter while its handler runs. The result has no deadline, because a lease cannot be extended past the expiry.
+func (d *DeadLetters) SettleLate(off uint64, m *life.Message, v *proto.SettleView) errs.Code {
+	switch g := d.g; {
+	case v.Op == proto.Acknowledge, v.Op == proto.AcknowledgeCoalesced:
+		g.Leases.acknowledgeOne(off, m)
+	case v.Op == proto.Release, v.Op == proto.Postpone, v.Op == proto.Reject, v.Op == proto.Snooze,
+		v.Op == proto.Extend && v.Visibility == 0:
+		g.Unacked.SetLastError(off, v.Reason)
+		g.Unacked.Apply(off, m, m.FailLate())
+	default:
+		return errs.NotInFlight
+	}
+	return errs.OK
+}
+
+// ExpiredForConsumers reports whether a message is a settled dead letter that has outlived its retention. A consumer
+// cannot tell it from a message that was deleted.
+func (d *DeadLetters) ExpiredForConsumers(off uint64, m *life.Message) bool {
+	return m.State() == life.DeadLetter && d.g.Rules().KeepsDeadLettersByDefault && d.g.Audit().outlivesMessage(off, m)
 }
 
 // Redrive makes a dead letter deliverable at the given time, with a new allowance of deliveries.
-func (g *Group) Redrive(off uint64, l *Lease, at int64) {
+func (d *DeadLetters) Redrive(off uint64, m *life.Message, at int64) {
+	g := d.g
 	g.assertClean()
-	g.countDeadLetters(-1)
-	g.clearNotice(off, l)
-	if g.notices.enabled { // the epoch names a parking, and the message can be parked again without a delivery
-		g.epoch++
-		l.epoch = g.epoch
+	epoch, how := m.Epoch(), life.NotRedriven
+	if d.announces { // the epoch names a parking, and the message can be parked again without a delivery
+		epoch = g.Leases.nextEpoch()
 	}
-	l.state, l.deadline, l.exempt = Released, at, l.count
-	l.flags &^= flagUnsettled
-	if *g.level >= feature.Level6 {
-		l.reason, g.hasRedriven = wasRedriven, true
+	if g.Rules().RedriveRestarts {
+		how = life.Restarted
+	} else if g.Rules().RemembersRedrive {
+		how = life.Resumed
 	}
-	if *g.level >= feature.Level10 {
-		l.reason, l.flags = wasRestarted, l.flags|flagRequeued
-	}
-	g.touch(off)
-	g.schedule(&g.retries, order.Timer{At: at, Off: off})
+	g.Unacked.Apply(off, m, m.Redrive(how, epoch, at))
 }
 
-// DropDeadLetter counts a dead letter as lost, and below feature level 5 also as acknowledged.
-func (gs *Set) DropDeadLetter(g *Group, off uint64, l *Lease) {
+// Drop counts a dead letter as lost.
+func (d *DeadLetters) Drop(off uint64, m *life.Message) {
+	g := d.g
 	g.assertClean()
-	if gs.Store.Level < feature.Level5 {
-		g.acked++
+	if g.Rules().DropCountsAsAcknowledged {
+		g.Leases.acked++
 	}
-	gs.NoteAcknowledged(g, off)
-	g.end(off, l, proto.LostDropped)
+	g.Leases.end(off, m, proto.LostDropped)
 }
 
-// LoseDeadLetters removes, from feature level 5, the dead letters that have outlived a damaged
-// message, and reports whether there were any. Fold must have run on the topic's groups.
+// MarkAnnounced records the notice of a dead letter. It does nothing if the message was redriven or removed since.
+func (d *DeadLetters) MarkAnnounced(r proto.Receipt) {
+	g := d.g
+	g.Unacked.AssertFolded()
+	if r.Group != g.Inc {
+		return
+	}
+	if m := g.Unacked.Find(r.Offset); m != nil && m.Unannounced() && m.Epoch() == r.Epoch {
+		g.Unacked.Apply(r.Offset, m, m.Announce())
+	}
+}
+
+// Retains reports whether a group has the message at off as a dead letter that outlives its retention.
+func Retains(t *topic.Topic, off uint64) bool {
+	if t.Removed(off) {
+		return false
+	}
+	for _, g := range Of(t).ByName {
+		if g.Unacked.Retained().Has(off) {
+			return true
+		}
+	}
+	return false
+}
+
+// LoseDeadLetters removes the dead letters that have outlived a damaged message, and reports whether there were any.
+// The topic's groups must be folded.
 func (gs *Set) LoseDeadLetters(t *topic.Topic, id proto.MessageID) (bool, error) {
-	if gs.Store.Level < feature.Level5 {
+	if !gs.Store.Rules().RemovesDamagedDeadLetters {
 		return false, nil
 	}
 	off, found, err := gs.Topics.OffsetOf(t, id)
-	if !found || err != nil || !KeepsDeadLetter(t, off) {
+	if !found || err != nil || !Retains(t, off) {
 		return false, err
 	}
-	for _, inc := range order.SortedKeys(Of(t).ByInc) {
-		if g := Of(t).ByInc[inc]; g.Retained.Has(off) {
-			g.RemoveAsLost(off, g.Find(off), proto.LostDamaged)
-			gs.Store.DirtyBytes.Add(24)
+	for _, g := range Of(t).sorted() {
+		if g.Unacked.Retained().Has(off) {
+			g.Leases.Remove(off, g.Unacked.Find(off), proto.LostDamaged)
+			g.grow(24)
 		}
 	}
 	return true, nil
-}
-
-// Exhaust makes a leased or released message a dead letter now, or counts it as lost.
-func (g *Group) Exhaust(off uint64, l *Lease, now int64, why proto.ParkReason) {
-	l.deadline = now
-	g.giveUp(off, l, now, why)
-	g.dirty = true
-	if g.Find(off) != nil {
-		g.touch(off)
-	}
-}
-
-// Exhausted reports whether a pending entry has used all its allowed deliveries, or is cancelled.
-func (g *Group) Exhausted(l *Lease) bool {
-	most := g.policy(l).maxDeliveries
-	return most > 0 && l.count-l.exempt >= most || l.Cancelled()
-}
-
-// lastDelivery reports whether the message's next delivery is the last that the group's MaxDeliveries allows.
-func (g *Group) lastDelivery(l *Lease) bool {
-	most := g.policy(l).maxDeliveries
-	return most > 0 && l.count-l.exempt >= most-1
-}
-
-// matchesFilter reports whether a dead letter satisfies the filter's time and error conditions.
-func matchesFilter(f *proto.ParkedFilter, g *Group, off uint64, l *Lease, wallWhen func(int64) int64) bool {
-	at := wallWhen(l.deadline)
-	return (f.Since == 0 || at >= f.Since) && (f.Until == 0 || at < f.Until) && (f.Error == "" || strings.Contains(g.RecordedError(off, l), f.Error))
-}
-
-// deadLettersFrom visits the dead letters at or after offset from, in order, until visit returns false.
-func (g *Group) deadLettersFrom(from uint64, now int64, visit func(off uint64, l *Lease) bool) {
-	from = max(from, g.Topic.First())
-	for c := range g.ChunksIn(from, order.Endless) {
-		if c.mayHaveDeadLetters(now) && !g.scanChunk(c, from, func(off uint64, l *Lease) bool {
-			v, ok := g.View(off, l, now)
-			return !ok || v.state != DeadLetter || g.Topic.Removed(off) || visit(off, &v)
-		}) {
-			return
-		}
-	}
-}
-
-// SelectDeadLetters returns the offsets of up to limit dead letters that match f, and the offset to resume from (0 at the end).
-func (gs *Set) SelectDeadLetters(g *Group, f *proto.ParkedFilter, from uint64, limit int, now int64) (offs []uint64, next uint64, err error) {
-	if len(f.IDs) > 0 || len(f.Streams) > 0 {
-		// Look the IDs up directly instead of scanning the dead letters.
-		seen := make(map[uint64]bool)
-		take := func(off uint64, l *Lease) {
-			if l == nil || seen[off] || off < from || len(offs) == limit || g.Topic.Removed(off) {
-				return
-			}
-			if v, ok := g.View(off, l, now); ok && v.state == DeadLetter && matchesFilter(f, g, off, &v, gs.Store.WallWhen) {
-				seen[off] = true
-				offs = append(offs, off)
-			}
-		}
-		for _, id := range f.IDs {
-			off, ok, err := gs.Topics.OffsetOf(g.Topic, id)
-			if err != nil {
-				return nil, 0, err
-			}
-			if ok {
-				take(off, g.Find(off))
-			}
-		}
-		for _, id := range f.Streams {
-			take(g.findWith(id, func(off uint64, l *Lease) bool {
-				v, ok := g.View(off, l, now)
-				return ok && v.state == DeadLetter
-			}))
-		}
-		return offs, 0, nil
-	}
-	looks := gs.Store.ScanLimit()
-	g.deadLettersFrom(from, now, func(off uint64, l *Lease) bool {
-		looks--
-		if looks < 0 {
-			next = off
-			return false
-		}
-		if !matchesFilter(f, g, off, l, gs.Store.WallWhen) {
-			return true
-		}
-		if len(offs) == limit {
-			next = off
-			return false
-		}
-		offs = append(offs, off)
-		return true
-	})
-	return offs, next, nil
-}
-
-// keep records that the dead letter at off is retained past the message's expiry.
-func (g *Group) keep(off uint64) {
-	if gs := g.pager.gs; gs != nil && gs.Store.Applying {
-		gs.Store.Uncopied.Add(1)
-	}
-	g.Retained.Add(off>>topic.WordShift, topic.OffsetBit(off))
-	g.Topic.RecheckCopies(off>>topic.WordShift, topic.OffsetBit(off))
-}
-
-// unkeep records that the dead letters with offsets in [from, to) were removed from the group, so that the next checkpoint can delete the
-// copies that outlive their messages' retention.
-func (g *Group) unkeep(from, to uint64) {
-	for ; from < to && len(g.Retained) > 0; from = (from>>topic.WordShift + 1) << topic.WordShift {
-		word, mask := from>>topic.WordShift, ^(topic.OffsetBit(from) - 1)
-		if to>>topic.WordShift == word {
-			mask &= topic.OffsetBit(to) - 1
-		}
-		mask &= g.Retained[word]
-		if mask != 0 {
-			g.Retained.Remove(word, mask)
-			g.Topic.RecheckCopies(word, mask)
-		}
-	}
-}
-
-// unkeepAll records that all dead letters of a deleted group are gone, so that the next checkpoint can delete their copies.
-func (g *Group) unkeepAll() {
-	for word, mask := range g.Retained {
-		g.Topic.RecheckCopies(word, mask)
-	}
-}
-
-// SizeIn estimates the size of the i-th message of block b, for a redelivery under lease l. The estimate is the same on every node.
-func (l *Lease) SizeIn(b *block.Block, i uint32) uint64 {
-	if l.retained {
-		return keptBytes
-	}
-	return b.SizeOf(i)
 }

@@ -1,11 +1,23 @@
-// Package group owns the consumer groups: their cursors, leases, retries, dead letters, consumers and limits.
+// Package group owns the consumer groups. It decides what happens to a message, and when.
 //
-// A group stores only its unacknowledged set, the messages delivered and not yet acknowledged, in chunks that are paged to Pebble. A
-// message below the cursor that is not in the set is acknowledged or lost.
+// A Group is its settings, its cursors (package cursor), the messages that it has delivered and not finished with
+// (package unacked), and these parts:
 //
-// Lease ends and expiries take effect lazily, which is called folding. When a replica folds, and which chunks it has in memory, must not
-// show in any result, row or hash (I21). A command therefore folds its group first, and a query computes the folded view without changing
-// anything.
+//	Leases       delivers messages, and settles, cancels and retries them     leases.go, job.go, coalesce.go
+//	DeadLetters  gives up on messages, by the retry Policies                  dead_letters.go, parking.go
+//	Losses       counts what leaves the group unacknowledged                  losses.go, audit.go
+//	Deployments  has a cursor for each, and sets some messages aside          deployments.go, aside.go, roster.go
+//	Stream       applies Valkey's commands for its Consumers                  stream.go, pending.go
+//	Keys, Rates  deliver by message key, and limit the rate                   keys.go, rates.go
+//	Cleanup      continues a large command over several log entries           cleanup.go
+//	Polls        wakes this node's long polls                                 polls.go
 //
-// Start with Group in group.go and Lease in lease.go. DESIGN.md has the states of a lease.
+// A part changes a message only by an event of package life, whose effects it gives to unacked.Set.Apply. A message
+// below the cursor that is not in the set is acknowledged or lost.
+//
+// Lease ends and expiries take effect lazily, which is called folding. When a replica folds must not show in any
+// result, row or hash (I21). A command therefore folds its group first (Group.Enter), and a Query computes the folded
+// view without changing anything.
+//
+// What differs between feature levels is in feature.Rules. Set holds a shard's groups, and the work that they share.
 package group

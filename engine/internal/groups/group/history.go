@@ -3,11 +3,12 @@ package group
 import (
 	"math"
 
+	"tercet.dev/tercet/engine/internal/groups/life"
 	"tercet.dev/tercet/engine/proto"
 )
 
-// PastLease records a message's last lease, for its timeline. Until the message is acknowledged or lost, only the consumer name, By, is
-// filled in.
+// PastLease records a message's last lease, for its timeline. Until the message is acknowledged or lost, only the
+// consumer's name, By, is filled in.
 type PastLease struct {
 	Group, Off, Epoch uint64
 	By                *string
@@ -15,27 +16,27 @@ type PastLease struct {
 	Count, Consumer   uint32
 }
 
-// pastLeasesMax is the capacity of the hash table of recent leases.
-const pastLeasesMax = 1 << 16
+const (
+	pastLeasesMax = 1 << 16
+	pastNamesMax  = 1024
+)
 
-// pastNamesMax is the maximum number of interned consumer names.
-const pastNamesMax = 1024
-
-// pastLeases is a fixed-size hash table of recent leases in all groups of a shard; a new lease overwrites any older one in its slot.
-// It is local to the node and lost on restart.
-type pastLeases struct {
-	stamp *proto.Stamp
-	Last  []PastLease
-	// names interns the consumer names, which repeat often.
+// PastLeases is a hash table of the recent leases in all groups of a shard, in which a new lease overwrites any older
+// one in its slot. It is local to the node, and lost on restart.
+type PastLeases struct {
+	// Last is nil in a script's private copy.
+	Last []PastLease
+	// names interns the consumers' names, which repeat often.
 	names map[string]*string
 }
 
-func (p *pastLeases) Slot(group, off uint64) *PastLease {
+// Slot returns the slot of a message, which may hold another's lease.
+func (p *PastLeases) Slot(group, off uint64) *PastLease {
 	return &p.Last[(group*0x9e3779b97f4a7c15>>32+off)%pastLeasesMax]
 }
 
-// RecordConsumer records the name of the consumer that received the deliveries.
-func (p *pastLeases) RecordConsumer(ds []proto.Delivery, by []byte) {
+// RecordConsumer records the name of the consumer that has received the deliveries.
+func (p *PastLeases) RecordConsumer(ds []proto.Delivery, by []byte) {
 	if len(by) == 0 {
 		return
 	}
@@ -44,9 +45,8 @@ func (p *pastLeases) RecordConsumer(ds []proto.Delivery, by []byte) {
 		if len(p.names) >= pastNamesMax || p.names == nil {
 			p.names = make(map[string]*string)
 		}
-		text := string(by)
-		name = &text
-		p.names[text] = name
+		name = new(string(by))
+		p.names[*name] = name
 	}
 	for i := range ds {
 		r := &ds[i].Receipt
@@ -55,33 +55,33 @@ func (p *pastLeases) RecordConsumer(ds []proto.Delivery, by []byte) {
 }
 
 // By returns the name of the consumer that held a lease, or "" if it is unknown.
-func (p *pastLeases) By(group, off, epoch uint64) string {
+func (p *PastLeases) By(group, off, epoch uint64) string {
 	if l := p.Slot(group, off); l.Group == group && l.Off == off && l.Epoch == epoch && l.By != nil {
 		return *l.By
 	}
 	return ""
 }
 
-// recordLastLease records a message's last lease when the group finishes with it. It skips dead letters, which no longer have a consumer.
-func (g *Group) recordLastLease(off uint64, l *Lease) {
-	if g.past == nil || g.fork != nil || l.Idle() {
+// recordLast records a message's last lease, which ends now at the latest.
+func (l *Leases) recordLast(off uint64, m *life.Message, end int64) {
+	g, now := l.g, l.g.now()
+	if g.set.Past.Last == nil {
 		return
 	}
-	now := g.past.stamp.Cluster
-	if l.count != math.MaxUint32 { // XNACK FATAL sets the count to the maximum
-		g.Counts.note(now, int64(l.count))
+	if m.Count() != math.MaxUint32 { // XNACK FATAL sets the maximum
+		l.Counts.note(now, int64(m.Count()))
 	}
-	p := g.past.Slot(g.Inc, off)
-	if p.Group != g.Inc || p.Off != off || p.Epoch != l.epoch {
+	p := g.set.Past.Slot(g.Inc, off)
+	if p.Group != g.Inc || p.Off != off || p.Epoch != m.Epoch() {
 		p.By = nil
 	}
-	*p = PastLease{g.Inc, off, l.epoch, p.By, l.deliveredAt, min(l.deadline, now), l.count, l.consumer}
+	*p = PastLease{g.Inc, off, m.Epoch(), p.By, m.DeliveredAt(), min(end, now), m.Count(), m.Consumer()}
 }
 
-// peak tracks the maximum of a value over the current and the previous minute of cluster time. It is local to the node.
-type peak struct{ minute, now, before int64 }
+// A Peak is the maximum of a value over the current and the previous minute of cluster time. It is local to the node.
+type Peak struct{ minute, now, before int64 }
 
-func (p *peak) turn(now int64) {
+func (p *Peak) turn(now int64) {
 	const minute = 60_000
 	switch now/minute - p.minute {
 	case 0:
@@ -94,12 +94,13 @@ func (p *peak) turn(now int64) {
 	p.minute, p.now = now/minute, 0
 }
 
-func (p *peak) note(now, value int64) {
+func (p *Peak) note(now, value int64) {
 	p.turn(now)
 	p.now = max(p.now, value)
 }
 
-func (p peak) Greatest(now int64) int64 {
+// Greatest returns the maximum as of now.
+func (p Peak) Greatest(now int64) int64 {
 	p.turn(now)
 	return max(p.now, p.before)
 }

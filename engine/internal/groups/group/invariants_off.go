@@ -2,10 +2,4 @@
 
 package group
 
-type foldMark struct{}
-
-func (*foldMark) set(int64) {}
-
-func (*Group) assertFolded() {}
-
 func (*Group) assertClean() {}

@@ -4,7 +4,6 @@ import (
 	"math"
 	"slices"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/storage/block"
@@ -12,26 +11,23 @@ import (
 	"tercet.dev/tercet/engine/settings"
 )
 
-// A keyed group (see byKey) delivers out of log order. It uses the same state as a receive by ID: a message delivered
-// ahead of the cursor has an entry in the unacknowledged set, which remains after acknowledgement until the cursor passes it. A message
-// that waits for its key is simply undelivered, so counts, retention and paging need no special case. Package keyed picks the next message.
-
-type keyedGroup struct {
-	// lookAheadEnd is the end of the look-ahead window: messages at or above this offset are not yet considered for delivery. It bounds the
-	// index's size and the work of one command.
+// Keys is the part of a group that delivers by message key, and so out of log order. Package keyed picks the next
+// message.
+//
+// It uses the same state as a receive by ID: a message that is delivered ahead of the cursor stays in the
+// unacknowledged set until the cursor passes it. A message that waits for its key is simply undelivered, so counts,
+// retention and paging need no special case.
+type Keys struct {
+	g *Group
+	// lookAheadEnd bounds the index's size and the work of one command.
 	lookAheadEnd uint64
-	Turns        turns
-
-	// keyIndex is the group's index by message key, and Claims its index by concurrency key. Both are caches: they are not replicated, and are
-	// nil until they are needed.
-	keyIndex KeyIndex
-	Claims   *keyClaims
-	// exhaustedAt is the last log entry in which a receive or a move of the window used up its budget. It matters only during that entry.
-	exhaustedAt uint64
+	turns        turns
+	// index is a cache: it is not replicated, and is nil until it is needed.
+	index KeyIndex
 }
 
-// A KeyIndex is a group's index by message key, which package keyed implements. The group reports
-// its changes to the index, and drops it only with the look-ahead window.
+// A KeyIndex is a group's index by message key, which package keyed implements. The group reports its changes to the
+// index, and drops it only with the look-ahead window.
 type KeyIndex interface {
 	// LeaseChanged reports that the unacknowledged message at an offset has changed or is gone.
 	LeaseChanged(off uint64)
@@ -43,9 +39,9 @@ type KeyIndex interface {
 	Withdrawn(key uint64)
 	// Trimmed reports that XTRIM has removed messages.
 	Trimmed()
-	// KeyLimitChanged reports a change of Group.KeyLimit.
+	// KeyLimitChanged reports a change of Keys.Limit.
 	KeyLimitChanged()
-	// PrecedenceChanged reports that Group.Stranded or Group.Yields may have changed for some deployment.
+	// PrecedenceChanged reports that Deployments.Stranded or Yields may have changed for some deployment.
 	PrecedenceChanged()
 	// Reorder reports any other change of the delivery order.
 	Reorder()
@@ -55,10 +51,26 @@ type KeyIndex interface {
 	Release()
 }
 
-// UseKeyIndex makes x the index to which the group reports its changes.
-func (g *Group) UseKeyIndex(x KeyIndex) {
-	g.tellIndex(KeyIndex.Release)
-	g.keyIndex = x
+// Index returns the index, or nil.
+func (k *Keys) Index() KeyIndex { return k.index }
+
+// UseIndex makes x the index to which the group reports its changes.
+func (k *Keys) UseIndex(x KeyIndex) {
+	k.tell(KeyIndex.Release)
+	k.index = x
+	k.g.Unacked.Watch(x != nil)
+}
+
+// DropIndexes drops the indexes by message key and by concurrency key. They are built again on demand.
+func (k *Keys) DropIndexes() {
+	k.UseIndex(nil)
+	k.g.Leases.dropClaims()
+}
+
+func (k *Keys) tell(report func(KeyIndex)) {
+	if k.index != nil {
+		report(k.index)
+	}
 }
 
 // KeyCache returns what the shard's key indexes share, and creates it if need be. Only package keyed knows its type.
@@ -69,31 +81,25 @@ func (gs *Set) KeyCache(create func() any) any {
 	return gs.keyCache
 }
 
-func (g *Group) tellIndex(report func(KeyIndex)) {
-	if g.keyIndex != nil {
-		report(g.keyIndex)
-	}
+// LookAheadEnd returns the end of the look-ahead window: the offset from which messages are not yet considered.
+func (k *Keys) LookAheadEnd() uint64 { return k.lookAheadEnd }
+
+// MayLookAhead reports whether the window can move. It rests for the remainder of a log entry once a move has used up
+// its budget, because an entry can have hundreds of commands for the group.
+func (k *Keys) MayLookAhead() bool {
+	g := k.g
+	return k.lookAheadEnd < g.Topic.Next() && !g.Cleanup.reopens() &&
+		!(g.Rules().WorksInSteps && g.exhaustedAt == g.set.Store.Index)
 }
 
-// DropIndexes drops the indexes by message key and concurrency key. They are rebuilt on demand.
-func (g *Group) DropIndexes() {
-	g.UseKeyIndex(nil)
-	g.dropClaims()
-}
-
-// MayLookAhead reports whether a group's look-ahead window can move. From feature level 8, it rests for the remainder of a log entry
-// once a move has used up its budget, because an entry can have hundreds of commands for the group.
-func (gs *Set) MayLookAhead(g *Group) bool {
-	return g.lookAheadEnd < g.Topic.Next() && !g.cleanup.reopens() && (gs.Store.Level < feature.Level8 || g.exhaustedAt != gs.Store.Index)
-}
-
-// ExtendLookAhead moves the end of the look-ahead window. index is given the range of offsets beyond
-// the window. It returns the offset up to which it has indexed them, and whether its budget stopped it.
-func (gs *Set) ExtendLookAhead(g *Group, index func(from, to uint64) (end uint64, exhausted bool)) {
-	end, exhausted := index(max(g.lookAheadEnd, g.NearestCursor()), g.Topic.Next())
-	g.lookAheadEnd, g.dirty = end, true
+// LookAhead moves the end of the window. index is given the range of offsets beyond the window. It returns the offset
+// up to which it has indexed them, and whether its budget has stopped it.
+func (k *Keys) LookAhead(index func(from, to uint64) (end uint64, exhausted bool)) {
+	g := k.g
+	end, exhausted := index(max(k.lookAheadEnd, g.Cursors.Nearest()), g.Topic.Next())
+	k.lookAheadEnd, g.dirty = end, true
 	if exhausted {
-		g.exhaustedAt = gs.Store.Index
+		g.exhaustedAt = g.set.Store.Index
 	}
 }
 
@@ -106,96 +112,91 @@ func byKey(s *proto.GroupSettings) bool {
 func (g *Group) Keyed() bool { return byKey(&g.Settings) }
 
 // Orders reports whether the messages of a key are delivered in publish order.
-func (g *Group) Orders(key uint64) bool { return key != 0 && g.Settings.Ordered }
+func (k *Keys) Orders(key uint64) bool { return key != 0 && k.g.Settings.Ordered }
 
-// KeyLimit returns the maximum number of live leases for a key.
-func (g *Group) KeyLimit(key uint64) int {
-	switch {
-	case g.Orders(key):
+// Limit returns the maximum number of live leases for a key.
+func (k *Keys) Limit(key uint64) int {
+	switch most := k.g.Settings.KeyConcurrency; {
+	case k.Orders(key):
 		return 1
-	case key != 0 && g.Settings.KeyConcurrency > 0:
-		return g.Settings.KeyConcurrency
+	case key != 0 && most > 0:
+		return most
 	}
 	return math.MaxInt
 }
 
-// rekey updates the state for delivery by message key after a settings change.
-func (g *Group) rekey(old *proto.GroupSettings) {
-	s := &g.Settings
+// DeliverableFrom returns the earliest time at which the messages of a block with a given timestamp may be delivered.
+// The result never decreases from one block to the next.
+func (k *Keys) DeliverableFrom(appended int64) int64 {
+	return max(k.g.Settings.NotBefore, appended+k.g.Settings.InitialDelay.Milliseconds())
+}
+
+// configure follows a change of the group's settings.
+func (k *Keys) configure(old *proto.GroupSettings) {
+	g, s := k.g, &k.g.Settings
 	switch {
 	case s.Ordered != old.Ordered, s.InitialDelay != old.InitialDelay, s.NotBefore != old.NotBefore,
-		!s.Fair && g.Turns.of.Len() > 0, !slices.Equal(s.ExcludeDeployments, old.ExcludeDeployments):
-		g.tellIndex(KeyIndex.Reorder)
+		!s.Fair && k.turns.of.Len() > 0, !slices.Equal(s.ExcludeDeployments, old.ExcludeDeployments):
+		k.tell(KeyIndex.Reorder)
 	case s.KeyConcurrency != old.KeyConcurrency && !s.Ordered:
-		g.tellIndex(KeyIndex.KeyLimitChanged)
+		k.tell(KeyIndex.KeyLimitChanged)
 	}
 	if !s.Fair {
-		g.Turns.clear()
+		k.turns.clear()
 	}
 	switch {
 	case byKey(s) && !byKey(old):
 		Of(g.Topic).Keyed = append(Of(g.Topic).Keyed, g)
 	case !byKey(s) && byKey(old):
-		g.unkey()
+		k.stop()
 	}
 }
 
-func (g *Group) unkey() {
-	Of(g.Topic).Keyed = slices.DeleteFunc(Of(g.Topic).Keyed, func(o *Group) bool { return o == g })
-	g.resetKeyed()
+func (k *Keys) stop() {
+	list := Of(k.g.Topic)
+	list.Keyed = without(list.Keyed, k.g)
+	k.reset()
 }
 
-// resetKeyed discards the look-ahead window, key index and round-robin state, so that delivery by key restarts at the cursor.
-func (g *Group) resetKeyed() {
-	g.lookAheadEnd = 0
-	g.UseKeyIndex(nil)
-	g.Turns.clear()
+// reset discards the window, the index and the turns, so that delivery by key restarts at the cursor.
+func (k *Keys) reset() {
+	k.lookAheadEnd = 0
+	k.UseIndex(nil)
+	k.turns.clear()
 }
 
-// NearestCursor returns the lowest offset at which the group may still have an undelivered message, considering its own cursor and those of
-// its deployments.
-func (g *Group) NearestCursor() uint64 {
-	low := g.next
-	for _, p := range g.Parts {
-		if len(p.Open) > 0 {
-			low = min(low, p.Open[0].from)
-		}
+// withdraw tells the index that message i of b will not be delivered.
+func (k *Keys) withdraw(b *block.Block, i uint32) {
+	if k.index != nil && b.Base+uint64(i) < k.lookAheadEnd {
+		k.index.Withdrawn(b.Key(i).ID())
 	}
-	return low
 }
 
-// Trimmed tells the topic's groups that deliver by message key that XTRIM has removed messages, which may unblock keys.
-func (gs *Set) Trimmed(t *topic.Topic) {
+// Trimmed tells a topic's keyed groups that XTRIM has removed messages, which may unblock keys.
+func Trimmed(t *topic.Topic) {
 	for _, g := range Of(t).Keyed {
-		g.tellIndex(KeyIndex.Trimmed)
-		gs.RecheckWaiters(g)
+		g.Keys.tell(KeyIndex.Trimmed)
+		g.Polls.Recheck()
 	}
 }
 
-// Deleting is Trimmed for the removal of message i of a block.
-func (gs *Set) Deleting(t *topic.Topic, b *block.Block, i uint32) {
+// Deleting is Trimmed for the removal of message i of b.
+func Deleting(t *topic.Topic, b *block.Block, i uint32) {
 	for _, g := range Of(t).Keyed {
-		g.entryChanged(b.Base + uint64(i))
-		g.withdraw(b, i)
-		gs.RecheckWaiters(g)
+		g.Keys.tell(func(x KeyIndex) { x.LeaseChanged(b.Base + uint64(i)) })
+		g.Keys.withdraw(b, i)
+		g.Polls.Recheck()
 	}
 }
 
-// withdraw tells the index that message i of a block will not be delivered.
-func (g *Group) withdraw(b *block.Block, i uint32) {
-	if g.keyIndex != nil && b.Base+uint64(i) < g.lookAheadEnd {
-		g.keyIndex.Withdrawn(b.Key(i).ID())
-	}
-}
-
-// Rank is a message's place in the delivery order of a group that delivers by message key. Ranks compare by the time from which the message
-// is deliverable, then by its key's round-robin position, then by offset.
+// Rank is a message's position in the delivery order of a keyed group. Ranks compare by the time from which the message
+// is deliverable, then by its key's turn, then by offset.
 type Rank struct {
 	At        int64
 	Turn, Off uint64
 }
 
-// NoMessage is the Rank, last in delivery order, of a per-key queue that has nothing to deliver.
+// NoMessage is the Rank, last in delivery order, of a key that has nothing to deliver.
 var NoMessage = Rank{At: order.Never, Off: order.Endless}
 
 // Before reports whether the message ranked a is delivered before the one ranked b.
@@ -207,17 +208,4 @@ func (a Rank) Before(b Rank) bool {
 		return a.Turn < b.Turn
 	}
 	return a.Off < b.Off
-}
-
-// entryChanged tells a group's message key index that the unacknowledged message at an offset has changed or is gone.
-func (g *Group) entryChanged(off uint64) {
-	if g.keyIndex != nil {
-		g.keyIndex.LeaseChanged(off)
-	}
-}
-
-// DeliverableFrom returns the earliest time at which a group that delivers by key may deliver the messages of a block with a given
-// timestamp. The result never decreases from one block to the next.
-func (g *Group) DeliverableFrom(appended int64) int64 {
-	return max(g.Settings.NotBefore, appended+g.Settings.InitialDelay.Milliseconds())
 }

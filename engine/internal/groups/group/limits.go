@@ -1,100 +1,104 @@
 package group
 
 import (
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Unacknowledged messages take memory on every node, so large groups share one limit (decision 17 in docs/development/decisions.md). While that limit
-// is reached, a group receives new messages only up to a small guaranteed allowance.
+// Live leases take memory on every node, so each group has a limit, and large groups share one (decision 17 in
+// docs/development/decisions.md). While that is reached, a group receives new messages only up to a small allowance.
 
-// shardLimit counts the unacknowledged messages of all groups in a shard.
-type shardLimit struct {
-	// Held counts the unacknowledged messages of all groups. It omits dead letters: otherwise many dead letters would keep it above the
-	// limit, and every log entry would recount all groups.
-	Held int
-	// leases counts the live leases of all groups. From feature level 3 only these count against the shard's limit on unacknowledged
-	// messages.
-	leases int
-	// Allowance is the number of unacknowledged messages that each group may always have. Limit caps the total of the groups that have
-	// reached their allowance; smaller groups do not count against it.
+// ShardLimit is the limit that a shard's groups share.
+type ShardLimit struct {
+	// Allowance is what each group may always have. Limit caps the total of the groups that have reached theirs.
 	Allowance, Limit int
-	// Full reports whether the shard was at its limit of unacknowledged messages after the last applied entry. It is derived from
-	// replicated state and not stored.
+	// Full reports whether the shard was at its limit after the last entry. It follows from replicated state.
 	Full bool
 }
 
-// FullRecheckInterval is how often, in ms, a long poll that is blocked by a limit checks again. Capacity freed by a log entry wakes it at once,
-// but capacity freed by expiry does not.
+// FullRecheckInterval is how often, in ms, a long poll that is blocked by a limit checks again. Room that a log entry
+// frees wakes it at once, but room that an expiry frees does not.
 const FullRecheckInterval = 1000
 
-// Recount recomputes whether the shard is at its limit of unacknowledged messages, and wakes long polls if it no longer is.
+// Recount updates Limit.Full, and wakes the long polls if the shard has room again.
 func (gs *Set) Recount() {
-	c := &gs.Limit
-	was := c.Full
-	counted := c.Held
-	if gs.Store.Level >= feature.Level3 {
-		counted = c.leases
+	counted, was := gs.Pager.Held(), gs.Limit.Full
+	if gs.Store.Rules().LimitsOnlyLeases {
+		counted = gs.Pager.Inflight()
 	}
-	c.Full = counted >= c.Limit && gs.countLargeGroups() >= c.Limit
-	if was && !c.Full {
-		for _, g := range gs.All {
-			if g != nil && g.hasWaiters {
-				gs.RecheckWaiters(g)
-			}
+	gs.Limit.Full = counted >= gs.Limit.Limit && gs.countAboveAllowance() >= gs.Limit.Limit
+	if was && !gs.Limit.Full {
+		for g := range gs.each {
+			g.Polls.RecheckIfAny()
 		}
 	}
 }
 
-// countLargeGroups sums the unacknowledged messages (Group.Counted: from feature level 3, only live leases) of the groups that are at or
-// above their guaranteed allowance. It processes their expiries first, because replicas do that at different times and would otherwise
-// count differently.
-func (gs *Set) countLargeGroups() (held int) {
-	for _, g := range gs.All {
-		if g == nil || g.tracked < gs.Limit.Allowance {
+// countAboveAllowance sums Leases.Counted of the groups that have reached their allowance. It folds them first, or
+// replicas would count differently.
+func (gs *Set) countAboveAllowance() (total int) {
+	for g := range gs.each {
+		if g.Unacked.Len() < gs.Limit.Allowance {
 			continue
 		}
-		g.Fold(gs.Store.Stamp.Cluster, FoldAll)
-		if n := g.Counted(); n >= gs.Limit.Allowance {
-			held += n
+		g.Fold()
+		if n := g.Leases.Counted(); n >= gs.Limit.Allowance {
+			total += n
 		}
 	}
-	return held
+	return total
 }
 
-// HasLargeGroup reports whether any group of the topic is at or above its guaranteed allowance of unacknowledged messages.
-func (gs *Set) HasLargeGroup(t *topic.Topic) bool {
+// ReachesAllowance reports whether a group of the topic has reached its allowance.
+func (gs *Set) ReachesAllowance(t *topic.Topic) bool {
 	for _, g := range Of(t).ByInc {
-		if g.Counted() >= gs.Limit.Allowance {
+		if g.Leases.Counted() >= gs.Limit.Allowance {
 			return true
 		}
 	}
 	return false
 }
 
-// HasRoom reports whether the group's limits allow the next new message in log order.
-//
-// At level 2, messages acknowledged ahead of the cursor count against the limit until the cursor passes them. A set
-// filled with those would block the group forever, so a few extra deliveries are allowed.
-func (gs *Set) HasRoom(g *Group) bool {
-	return gs.HasRoomByID(g) || gs.Store.Level == feature.Level2 && g.deadLetters < limits.ParkedPerGroupMax &&
-		g.Unacked()-g.ackedAhead < min(gs.Limit.Allowance, gs.groupLimit(g))
+// Counted returns the number that is compared with Limit.
+func (l *Leases) Counted() int {
+	if l.g.Rules().LimitsOnlyLeases {
+		return l.g.Unacked.Inflight()
+	}
+	return l.g.Unacked.Held()
 }
 
-// HasRoomByID reports whether the group's limits allow the first delivery of a message by ID.
-func (gs *Set) HasRoomByID(g *Group) bool {
-	return g.Counted() < gs.UnackedLimit(g) && (gs.Store.Level >= feature.Level3 || g.deadLetters < limits.ParkedPerGroupMax)
+// Limit returns the group's limit, which is lower while the shard is full.
+func (l *Leases) Limit() int {
+	if shared := &l.g.set.Limit; shared.Full {
+		return min(shared.Allowance, l.ownLimit())
+	}
+	return l.ownLimit()
 }
 
-// HasRoomForRetry reports whether the group's limits allow a redelivery. Below feature level 3 it is always true, because the limits count
-// all unacknowledged messages, including the one to redeliver.
-func (gs *Set) HasRoomForRetry(g *Group) bool {
-	return gs.Store.Level < feature.Level3 || gs.HasRoom(g)
+func (l *Leases) ownLimit() int {
+	if l.g.Stream.valkey {
+		return l.g.set.ValkeyMax
+	}
+	return l.g.set.UnackedMax
 }
 
-// HasRoomAt reports whether the group's limits allow another delivery at now. Queries cannot remove expired leases, so it discounts those
-// that have expired by now.
-func (gs *Set) HasRoomAt(g *Group, now int64) bool {
-	return gs.HasRoom(g) || gs.Store.Level >= feature.Level3 && g.InflightAt(now) < gs.UnackedLimit(g)
+// HasRoomByID reports whether the limits allow the first delivery of a message by ID.
+func (l *Leases) HasRoomByID() bool {
+	g := l.g
+	return l.Counted() < l.Limit() && (g.Rules().LimitsOnlyLeases || g.Unacked.DeadLetters() < limits.ParkedPerGroupMax)
+}
+
+// HasRoom reports whether they allow the next new message in log order.
+func (l *Leases) HasRoom() bool {
+	g := l.g
+	return l.HasRoomByID() || g.Rules().ExceedsLimitWhenStuck && g.Unacked.DeadLetters() < limits.ParkedPerGroupMax &&
+		g.Unacked.Pending() < min(g.set.Limit.Allowance, l.ownLimit())
+}
+
+// HasRoomForRetry reports whether they allow a redelivery. A limit on all unacknowledged messages has counted it.
+func (l *Leases) HasRoomForRetry() bool { return !l.g.Rules().LimitsOnlyLeases || l.HasRoom() }
+
+// HasRoomAt is HasRoom for a query, which discounts the leases that have run out by now.
+func (l *Leases) HasRoomAt(now int64) bool {
+	return l.HasRoom() || l.g.Rules().LimitsOnlyLeases && l.g.Unacked.InflightAt(now) < l.Limit()
 }

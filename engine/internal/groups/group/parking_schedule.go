@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"slices"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/storage/block"
@@ -12,9 +11,9 @@ import (
 	"tercet.dev/tercet/engine/settings"
 )
 
-// An undelivered message is parked before the cluster time passes its expiry (I24). Afterwards nothing
-// tells it from an acknowledged one, and its block may be gone. When more messages expire together than one
-// log entry should handle, the work therefore starts early instead of ending late.
+// An undelivered message is parked before the cluster time passes its expiry (I24). Afterwards nothing tells it from an
+// acknowledged one, and its block may be gone. When more messages expire together than one log entry should handle, the
+// work therefore starts early instead of ending late.
 
 // A segment is a range of 1<<segmentShift offsets, with a lower bound on the expiries of its messages to park.
 type segment struct {
@@ -39,10 +38,11 @@ type segmentRef struct {
 	number uint64
 }
 
-// parkingSchedule is derived from the groups' parking states.
-type parkingSchedule struct {
-	groups  []*Group // sorted by Inc
-	reading []*Group // includes those with a backlog to scan, sorted by Inc
+// ParkingSchedule parks the undelivered messages of a shard's groups in time. It follows from their parking states.
+type ParkingSchedule struct {
+	gs      *Set
+	groups  groupList
+	reading groupList // includes those with a backlog to scan
 	// near has the expiry of each segment up to horizon, and beyond is a lower bound on the others. An entry therefore
 	// visits only the groups that have work soon.
 	near            map[segmentRef]int64
@@ -51,20 +51,19 @@ type parkingSchedule struct {
 	next int64
 }
 
-func newParkingSchedule() parkingSchedule {
-	return parkingSchedule{near: map[segmentRef]int64{}, beyond: order.Never, next: order.Never}
+func newParkingSchedule(gs *Set) ParkingSchedule {
+	return ParkingSchedule{gs: gs, near: map[segmentRef]int64{}, beyond: order.Never, next: order.Never}
 }
 
-// setParking gives a group its parking state, or with nil takes it away.
-func (gs *Set) setParking(g *Group, p *parking) {
-	s := &gs.parking
-	if g.parking != nil && p == nil {
-		s.forget(g, g.parking.segments)
+// set gives a group its parking state, or with nil takes it away.
+func (s *ParkingSchedule) set(g *Group, p *parking) {
+	if old := g.DeadLetters.parking; old != nil && p == nil {
+		s.forget(g, old.segments)
 	}
-	g.parking = p
-	setListed(&s.groups, g, p != nil)
-	setListed(&Of(g.Topic).parking, g, p != nil)
-	setListed(&s.reading, g, p != nil && p.unread < p.unreadEnd)
+	g.DeadLetters.parking = p
+	s.groups.put(g, p != nil)
+	Of(g.Topic).parking.put(g, p != nil)
+	s.reading.put(g, p != nil && p.unread < p.unreadEnd)
 	if p != nil && (len(p.segments) > 0 || p.unread < p.unreadEnd) {
 		s.next = 0
 		for _, seg := range p.segments {
@@ -73,7 +72,7 @@ func (gs *Set) setParking(g *Group, p *parking) {
 	}
 }
 
-func (s *parkingSchedule) index(g *Group, seg segment) {
+func (s *ParkingSchedule) index(g *Group, seg segment) {
 	if seg.expiry > s.horizon {
 		s.beyond = min(s.beyond, seg.expiry)
 	} else {
@@ -81,7 +80,7 @@ func (s *parkingSchedule) index(g *Group, seg segment) {
 	}
 }
 
-func (s *parkingSchedule) forget(g *Group, segments []segment) {
+func (s *ParkingSchedule) forget(g *Group, segments []segment) {
 	for _, seg := range segments {
 		if seg.expiry <= s.horizon {
 			delete(s.near, segmentRef{g, seg.number})
@@ -90,7 +89,7 @@ func (s *parkingSchedule) forget(g *Group, segments []segment) {
 }
 
 // reach moves the horizon to a time, and somewhat further.
-func (s *parkingSchedule) reach(upTo int64) {
+func (s *ParkingSchedule) reach(upTo int64) {
 	if upTo <= s.horizon {
 		return
 	}
@@ -100,25 +99,23 @@ func (s *parkingSchedule) reach(upTo int64) {
 	}
 	s.near, s.beyond = map[segmentRef]int64{}, order.Never
 	for _, g := range s.groups {
-		for _, seg := range g.parking.segments {
+		for _, seg := range g.DeadLetters.parking.segments {
 			s.index(g, seg)
 		}
 	}
 }
 
-// ParksUndelivered reports whether some group parks messages that expire undelivered.
-func (gs *Set) ParksUndelivered() bool { return len(gs.parking.groups) > 0 }
+// Active reports whether some group parks messages that expire undelivered.
+func (s *ParkingSchedule) Active() bool { return len(s.groups) > 0 }
 
-// NextParking returns when ParkAhead or ParkExpiring may next have work, or order.Never.
-func (gs *Set) NextParking() int64 {
-	return min(gs.parking.next, gs.nextUnclaimed())
-}
+// Next returns when ParkAhead or ParkExpiring may next have work, or order.Never.
+func (s *ParkingSchedule) Next() int64 { return min(s.next, s.gs.Unrouted.next()) }
 
-// rereadExpiries schedules a scan of the group's backlog, after a change that may have added messages to park.
-func (gs *Set) rereadExpiries(g *Group) {
-	if p := g.parking; p != nil && g.NearestCursor() < g.Topic.Next() {
-		p.unread, p.unreadEnd, gs.parking.next = g.NearestCursor(), g.Topic.Next(), 0
-		setListed(&gs.parking.reading, g, true)
+// reread schedules a scan of a group's backlog, after a change that may have added messages to park.
+func (s *ParkingSchedule) reread(g *Group) {
+	if p := g.DeadLetters.parking; p != nil && g.Cursors.Nearest() < g.Topic.Next() {
+		p.unread, p.unreadEnd, s.next = g.Cursors.Nearest(), g.Topic.Next(), 0
+		s.reading.put(g, true)
 	}
 }
 
@@ -130,8 +127,8 @@ func (p *parking) search(number uint64) (int, bool) {
 }
 
 // noteExpiry records that a segment has a message to park at a time.
-func (gs *Set) noteExpiry(g *Group, number uint64, expiry int64) {
-	p, passed := g.parking, 0
+func (s *ParkingSchedule) noteExpiry(g *Group, number uint64, expiry int64) {
+	p, passed := g.DeadLetters.parking, 0
 	switch i, found := p.search(number); {
 	case expiry == order.Never, found && p.segments[i].expiry <= expiry:
 		return
@@ -139,32 +136,34 @@ func (gs *Set) noteExpiry(g *Group, number uint64, expiry int64) {
 		p.segments[i].expiry = expiry
 	default:
 		p.segments = slices.Insert(p.segments, i, segment{number, expiry})
-		passed, _ = p.search(g.NearestCursor() >> segmentShift)
+		passed, _ = p.search(g.Cursors.Nearest() >> segmentShift)
 	}
-	gs.parking.index(g, segment{number, expiry})
-	gs.parking.forget(g, p.segments[:passed])
+	s.index(g, segment{number, expiry})
+	s.forget(g, p.segments[:passed])
 	p.segments = p.segments[passed:]
-	g.dirty, gs.parking.next = true, min(gs.parking.next, expiry-leadMax)
+	g.dirty, s.next = true, min(s.next, expiry-leadMax)
 }
 
-// noteExpiries schedules the parking of the messages that a topic has just appended, from an offset on.
-func (gs *Set) noteExpiries(t *topic.Topic, from uint64) {
-	if len(Of(t).parking) == 0 || gs.Store.Fork != nil {
+// noteAppended schedules the messages that a topic has just appended, from an offset on.
+func (s *ParkingSchedule) noteAppended(t *topic.Topic, from uint64) {
+	groups := Of(t).parking
+	if len(groups) == 0 {
 		return
 	}
 	for first := from; from < t.Next(); {
-		b, i, err := gs.Topics.BlockAt(t, nil, from)
-		for store.MustRead(err); i < b.Count; i, from = i+1, from+1 {
-			if b.Refs != nil && b.Expiry(i) <= gs.Store.Stamp.Cluster {
-				gs.parkOverdue(t, b, i)
+		b, i, err := s.gs.Topics.BlockAt(t, nil, from)
+		store.MustRead(err)
+		for ; i < b.Count; i, from = i+1, from+1 {
+			if b.Refs != nil && b.Expiry(i) <= s.gs.Store.Stamp.Cluster {
+				parkOverdue(t, b, i)
 				continue
 			}
 			if b.Expiry(i) == order.Never || from > first && from%(1<<segmentShift) > 0 && b.ExpiresLikePrevious(i) {
 				continue
 			}
-			for _, g := range Of(t).parking {
-				if _, parks := g.expiryPolicyAt(b, i); parks {
-					gs.noteExpiry(g, from>>segmentShift, b.Expiry(i))
+			for _, g := range groups {
+				if g.DeadLetters.parksAtExpiry(b, i) {
+					s.noteExpiry(g, from>>segmentShift, b.Expiry(i))
 				}
 			}
 		}
@@ -172,72 +171,73 @@ func (gs *Set) noteExpiries(t *topic.Topic, from uint64) {
 }
 
 // parkOverdue handles a delayed message that was appended only because of List.ParksExpired.
-func (gs *Set) parkOverdue(t *topic.Topic, b *block.Block, i uint32) {
+func parkOverdue(t *topic.Topic, b *block.Block, i uint32) {
 	for _, g := range Of(t).ByInc { // the groups are independent, so map order does not matter
-		if g.parksExpired(b.Ref(i)) {
-			gs.Fold(g)
-			gs.parkUndelivered(g, b, i, gs.Store.Stamp.Cluster, settings.ParkedUndeliveredMax(&g.Settings))
-			gs.Store.DirtyBytes.Add(24)
-		} else if g.SetsAsideDelayed(b.Ref(i)) {
-			g.received(b.Base + uint64(i))
+		if g.DeadLetters.parksExpired(b.Ref(i)) {
+			g.Fold()
+			g.DeadLetters.parkUndelivered(b, i, g.now(), settings.ParkedUndeliveredMax(&g.Settings))
+			g.grow(24)
+		} else if g.Deployments.SetsAsideDelayed(b.Ref(i)) {
+			g.Losses.received(b.Base + uint64(i))
 		}
 	}
 }
 
-// parkSegment parks a segment's messages that expire up to a time, and records the next expiry in it. No
-// dead letter is dated later than now.
-func (gs *Set) parkSegment(g *Group, number uint64, upTo, now int64) {
-	a, limit := gs.Audit(g), settings.ParkedUndeliveredMax(&g.Settings)
-	gs.Fold(g)
+// parkSegment parks a segment's messages that expire up to a time, and records the next expiry in it. No dead letter
+// is dated later than now.
+func (s *ParkingSchedule) parkSegment(g *Group, number uint64, upTo, now int64) {
+	a, limit, p := g.Audit(), settings.ParkedUndeliveredMax(&g.Settings), g.DeadLetters.parking
+	g.Fold()
 	a.CatchUp()
-	before, next, end := g.deadLetters, int64(order.Never), (number+1)<<segmentShift
+	before, next, end := g.Unacked.DeadLetters(), int64(order.Never), (number+1)<<segmentShift
 	var b *block.Block
-	for off := max(number<<segmentShift, g.NearestCursor()); off < end && (next == order.Never || g.Topic.ExpiresOutOfOrder()); off++ {
+	off := max(number<<segmentShift, g.Cursors.Nearest())
+	for ; off < end && (next == order.Never || g.Topic.ExpiresOutOfOrder()); off++ {
 		b, off = a.firstLive(b, off)
 		if b == nil || off >= end {
 			break
 		}
-		i := uint32(off - b.Base)
-		switch _, parks := g.expiryPolicyAt(b, i); {
-		case !parks || b.Expiry(i) >= next || !g.Undelivered(b, i, a.Now) || !g.Reaches(b, i):
+		switch i := uint32(off - b.Base); {
+		case !g.DeadLetters.parksAtExpiry(b, i) || b.Expiry(i) >= next:
+		case !g.Undelivered(b, i, a.now) || !g.Cursors.Reaches(b, i):
 		case b.Expiry(i) > upTo:
 			next = b.Expiry(i)
 		default:
-			gs.parkUndelivered(g, b, i, min(b.Expiry(i), now), limit)
+			g.DeadLetters.parkUndelivered(b, i, min(b.Expiry(i), now), limit)
 		}
 	}
-	if i, found := g.parking.search(number); found {
-		gs.parking.forget(g, g.parking.segments[i:i+1])
-		g.parking.segments = slices.Delete(g.parking.segments, i, i+1)
+	if i, found := p.search(number); found {
+		s.forget(g, p.segments[i:i+1])
+		p.segments = slices.Delete(p.segments, i, i+1)
 	}
 	g.dirty = true
-	gs.noteExpiry(g, number, next)
-	if g.deadLetters == before {
+	s.noteExpiry(g, number, next)
+	if g.Unacked.DeadLetters() == before {
 		return
 	}
-	gs.passParked(g, end)
-	gs.RecheckWaiters(g) // an ordered key may be free
+	passParked(g, end)
+	g.Polls.Recheck() // an ordered key may be free
 	// Evicted, a chunk needs one timer, and expires without being read.
-	if c := g.chunk(end - 1); c != nil && !c.Evicted() && next == order.Never {
-		gs.Pager.evict(c) // which counts its row as dirty
+	if c := g.Unacked.ChunkAt(end - 1); c != nil && !c.Evicted() && next == order.Never {
+		s.gs.Pager.Evict(c) // which counts its row as dirty
 	} else {
-		gs.Store.DirtyBytes.Add(int64(24 * (g.deadLetters - before)))
+		g.grow(24 * (g.Unacked.DeadLetters() - before))
 	}
-	gs.Pager.Trim()
+	s.gs.Pager.Trim()
 }
 
-// passParked moves the group's cursor towards end, over the messages that it would not deliver.
-func (gs *Set) passParked(g *Group, end uint64) {
-	if g.cleanup.reopens() {
+// passParked moves a group's cursor towards end, over the messages that it would not deliver.
+func passParked(g *Group, end uint64) {
+	if g.Cleanup.reopens() {
 		return
 	}
-	a := gs.Audit(g)
+	a := g.Audit()
 	var last *block.Block
 	var n uint32
-	b, off := a.firstLive(nil, g.next)
+	b, off := a.firstLive(nil, g.Cursors.Next())
 	for left := 2 << segmentShift; b != nil && off < end && left > 0; left-- {
 		i := uint32(off - b.Base)
-		if l := g.Find(off); l == nil && g.Skips(b, i) == 0 || l != nil && l.consumer != 0 {
+		if m := g.Unacked.Find(off); m == nil && g.Cursors.Skips(b, i) == 0 || m != nil && m.Consumer() != 0 {
 			break
 		}
 		last, n = b, i+1
@@ -260,12 +260,11 @@ func sortDue(due []dueSegment) []dueSegment {
 	return due
 }
 
-// dueSegments returns the segments of all groups with an expiry up to a time, earliest first, and a lower bound
-// on the later expiries.
-func (gs *Set) dueSegments(upTo int64) (due []dueSegment, later int64) {
-	gs.parking.reach(upTo)
-	later = gs.parking.beyond
-	for ref, expiry := range gs.parking.near {
+// due returns the segments with an expiry up to a time, earliest first, and a lower bound on the later expiries.
+func (s *ParkingSchedule) due(upTo int64) (due []dueSegment, later int64) {
+	s.reach(upTo)
+	later = s.beyond
+	for ref, expiry := range s.near {
 		if expiry <= upTo {
 			due = append(due, dueSegment{segment{ref.number, expiry}, ref.group})
 		} else {
@@ -275,8 +274,8 @@ func (gs *Set) dueSegments(upTo int64) (due []dueSegment, later int64) {
 	return sortDue(due), later
 }
 
-// earlyStart returns when parking must begin so that no log entry gets more than its share of the sorted
-// segments, or order.Never if one entry can take them all.
+// earlyStart returns when parking must begin so that no log entry gets more than its share of the sorted segments, or
+// order.Never if one entry can take them all.
 func earlyStart(due []dueSegment) int64 {
 	start := int64(order.Never)
 	for i := segmentsPerEntry; i < len(due); i++ {
@@ -286,30 +285,30 @@ func earlyStart(due []dueSegment) int64 {
 }
 
 // ParkExpiring parks the undelivered messages that expire up to a time. Call it before the cluster time moves there.
-func (gs *Set) ParkExpiring(upTo int64) {
-	gs.countUnclaimed(upTo)
-	if upTo < gs.parking.next {
+func (s *ParkingSchedule) ParkExpiring(upTo int64) {
+	s.gs.Unrouted.createDue(upTo)
+	if upTo < s.next {
 		return
 	}
-	due, _ := gs.dueSegments(upTo)
-	for _, s := range due {
-		gs.parkSegment(s.group, s.number, upTo, upTo)
+	due, _ := s.due(upTo)
+	for _, seg := range due {
+		s.parkSegment(seg.group, seg.number, upTo, upTo)
 	}
 }
 
-// ParkAhead does one log entry's share of the work that keeps ParkExpiring short and complete: it scans
-// backlogs for their expiries, and parks early if many are close.
-func (gs *Set) ParkAhead() {
-	now := gs.Store.Stamp.Cluster
-	if now < gs.parking.next {
+// ParkAhead does one log entry's share of the work that keeps ParkExpiring short and complete: it scans backlogs for
+// their expiries, and parks early if many are close.
+func (s *ParkingSchedule) ParkAhead() {
+	now := s.gs.Store.Stamp.Cluster
+	if now < s.next {
 		return
 	}
-	unread := gs.readExpiries()
-	due, later := gs.dueSegments(now + 2*leadMax)
+	unread := s.read()
+	due, later := s.due(now + 2*leadMax)
 	next := earlyStart(due)
 	if next <= now {
-		for _, s := range due[:segmentsPerEntry] {
-			gs.parkSegment(s.group, s.number, s.expiry+earlySpan, now)
+		for _, seg := range due[:segmentsPerEntry] {
+			s.parkSegment(seg.group, seg.number, seg.expiry+earlySpan, now)
 		}
 	}
 	if len(due) > 0 {
@@ -318,61 +317,51 @@ func (gs *Set) ParkAhead() {
 	if later != order.Never {
 		next = min(next, later-leadMax)
 	}
-	gs.parking.next = next
 	if unread {
-		gs.parking.next = now
+		next = now
 	}
+	s.next = next
 }
 
-// readExpiries continues the scans of rereadExpiries, and reports whether work remains.
-func (gs *Set) readExpiries() bool {
-	for left := segmentsPerEntry; len(gs.parking.reading) > 0; gs.parking.reading = gs.parking.reading[1:] {
-		g := gs.parking.reading[0]
-		for p, a := g.parking, gs.Audit(g); p.unread < p.unreadEnd; left-- {
+// read continues the scans of reread, and reports whether work remains.
+func (s *ParkingSchedule) read() bool {
+	for left := segmentsPerEntry; len(s.reading) > 0; s.reading = s.reading[1:] {
+		g := s.reading[0]
+		for p, a := g.DeadLetters.parking, g.Audit(); p.unread < p.unreadEnd; left-- {
 			if left == 0 {
 				return true
 			}
 			b, off := a.firstLive(nil, p.unread)
 			p.unread, g.dirty = (off>>segmentShift+1)<<segmentShift, true
 			switch {
-			case b == nil || g.Topic.ExpiresOutOfOrder() || gs.Store.Level < feature.Level10:
-				gs.parkSegment(g, off>>segmentShift, a.Now, a.Now)
+			case b == nil || g.Topic.ExpiresOutOfOrder() || !g.Rules().KeepsDeadLettersByDefault:
+				s.parkSegment(g, off>>segmentShift, a.now, a.now)
 			case b.Expiry(uint32(off-b.Base)) == order.Never:
 				p.unread = p.unreadEnd
 			default:
-				gs.noteExpiry(g, off>>segmentShift, b.Expiry(uint32(off-b.Base)))
+				s.noteExpiry(g, off>>segmentShift, b.Expiry(uint32(off-b.Base)))
 			}
 		}
 	}
 	return false
 }
 
-// JumpLimit returns the time up to which the virtual clock can move in one step without giving ParkExpiring
-// more than one entry's share of work, or outrunning the checkpoints that copy the dead letters.
-func (gs *Set) JumpLimit() int64 {
+// JumpLimit returns the time up to which the virtual clock can move in one step without giving ParkExpiring more than
+// one entry's share of work, or outrunning the checkpoints that copy the dead letters.
+func (s *ParkingSchedule) JumpLimit() int64 {
 	var all []dueSegment
-	for _, g := range gs.parking.groups {
-		if g.parking.unread < g.parking.unreadEnd {
+	for _, g := range s.groups {
+		p := g.DeadLetters.parking
+		if p.unread < p.unreadEnd {
 			return 0
 		}
-		for _, s := range g.parking.segments {
-			all = append(all, dueSegment{s, g})
+		for _, seg := range p.segments {
+			all = append(all, dueSegment{seg, g})
 		}
 	}
 	start := earlyStart(sortDue(all))
-	if start != order.Never && gs.Store.CopiesDue() {
+	if start != order.Never && s.gs.Store.CopiesDue() {
 		return 0
 	}
 	return start
-}
-
-// BeforeParking returns the latest time up to now at which the group has no message left to park. At a
-// later time a query would find that message neither ready nor parked.
-func (g *Group) BeforeParking(now int64) int64 {
-	if g.parking != nil {
-		for _, s := range g.parking.segments {
-			now = min(now, s.expiry-1)
-		}
-	}
-	return now
 }

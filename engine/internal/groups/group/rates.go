@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/groups/rate"
 	"tercet.dev/tercet/engine/internal/storage/lsm"
 	"tercet.dev/tercet/engine/internal/storage/store"
@@ -12,188 +11,186 @@ import (
 	"tercet.dev/tercet/engine/proto/seal"
 )
 
-type rateLimits struct {
+// Rates is the part of a group that limits how fast it delivers: with one token bucket for all messages, and one for
+// each message key. Messages without a key have no bucket of their own.
+type Rates struct {
+	g      *Group
 	limit  rate.Limit
 	bucket rate.Bucket
-	// keyRates limits each message key. Messages without a key have no bucket.
-	keyRates rate.Keys
+	keys   rate.Keys
 }
 
 func keyRateOf(s *proto.GroupSettings) rate.Limit {
 	return rate.NewLimit(s.Extra.Get("keyRate").N, s.Extra.Get("keyBurst").N)
 }
 
-func (g *Group) setRates() {
-	g.limit = rate.NewLimit(g.Settings.Extra.Get("rate").N, g.Settings.Extra.Get("burst").N)
-	if !g.limit.Enabled() {
-		g.bucket = rate.Bucket{}
+// configure follows a change of the group's settings. batch is that of its subscriptions.
+func (r *Rates) configure(batch uint64) {
+	s := &r.g.Settings
+	r.limit = rate.NewLimit(s.Extra.Get("rate").N, s.Extra.Get("burst").N)
+	if !r.limit.Enabled() {
+		r.bucket = rate.Bucket{}
 	}
-	if l := keyRateOf(&g.Settings); l != g.keyRates.Limit() {
-		g.tellIndex(g.reportBuckets)
-		g.keyRates.SetLimit(l)
-		g.sortKeyBuckets()
+	r.limit = r.limit.InBatches(batch)
+	if l := keyRateOf(s); l != r.keys.Limit() {
+		r.g.Keys.tell(r.reportBuckets)
+		r.keys.SetLimit(l)
+		r.sort()
 	}
 }
 
-// sortKeyBuckets continues a change of the key rate. Below feature level 8 it finishes it.
-func (g *Group) sortKeyBuckets() {
-	if g.keyRates.Unsorted() == 0 {
+// sorting reports whether a change of the key rate has yet to reach some buckets.
+func (r *Rates) sorting() bool { return r.keys.Unsorted() != 0 }
+
+// sort does one step of that work.
+func (r *Rates) sort() {
+	if !r.sorting() {
 		return
 	}
-	n := g.keyRates.Len()
-	if *g.level >= feature.Level8 {
-		n = g.pager.gs.Store.ScanLimit()/32 + 1
+	n := r.keys.Len()
+	if r.g.Rules().WorksInSteps {
+		n = r.g.set.Store.ScanLimit()/32 + 1
 	}
-	g.keyRates.Sort(n)
-	g.dirty = true
+	r.keys.Sort(n)
+	r.g.dirty = true
 }
 
 // reportedBucketsMax is the number of buckets up to which reportBuckets names their keys.
 const reportedBucketsMax = 2048
 
 // reportBuckets tells an index that the limit of all buckets changes.
-func (g *Group) reportBuckets(x KeyIndex) {
-	if g.keyRates.Len() > reportedBucketsMax {
+func (r *Rates) reportBuckets(x KeyIndex) {
+	if r.keys.Len() > reportedBucketsMax {
 		x.Reorder()
 		return
 	}
-	for key := range g.keyRates.All() {
+	for key := range r.keys.All() {
 		x.KeyChanged(key)
 	}
 }
 
 // Tokens returns the number of deliveries that the group's rate allows at now.
-func (g *Group) Tokens(now int64) int { return g.limit.Available(g.bucket, now) }
+func (r *Rates) Tokens(now int64) int { return r.limit.Available(r.bucket, now) }
 
-// NextToken returns the time from which the group's rate allows a delivery, or 0 if the last delivery left a token.
-func (g *Group) NextToken() int64 { return g.limit.NextAt(g.bucket) }
+// NextToken returns the time from which the group's rate allows a delivery, or 0 if the last one left a token.
+func (r *Rates) NextToken() int64 { return r.limit.NextAt(r.bucket) }
+
+// Wait returns how long after now the group's rate allows its n-th further delivery.
+func (r *Rates) Wait(n uint64, now int64) int64 { return r.limit.Wait(r.bucket, n, now) }
+
+// Take counts n deliveries against the group's rate.
+func (r *Rates) Take(n int, now int64) {
+	if n > 0 && r.limit.Enabled() {
+		r.bucket, r.g.dirty = r.limit.Take(r.bucket, n, now), true
+	}
+}
+
+// Refund undoes Take for one delivery.
+func (r *Rates) Refund() { r.bucket, r.g.dirty = r.limit.Refund(r.bucket), true }
+
+// Describe describes the buckets at now.
+func (r *Rates) Describe(now int64) seal.Rates {
+	return seal.Rates{Idle: r.bucket.Idle(now), Tokens: int64(r.Tokens(now)), KeysFullIn: r.keys.FullIn(now)}
+}
+
+// PerKey reports whether the group limits the rate of each message key.
+func (r *Rates) PerKey() bool { return r.keys.Limit().Enabled() }
 
 // KeyTokens is Tokens for the rate of a message key.
-func (g *Group) KeyTokens(key uint64, now int64) int { return g.keyRates.Available(key, now) }
+func (r *Rates) KeyTokens(key uint64, now int64) int { return r.keys.Available(key, now) }
 
 // NextKeyToken is NextToken for the rate of a message key.
-func (g *Group) NextKeyToken(key uint64) int64 { return g.keyRates.NextAt(key) }
+func (r *Rates) NextKeyToken(key uint64) int64 { return r.keys.NextAt(key) }
 
-// TokenWait returns how long after now the group's rate allows its n-th further delivery.
-func (g *Group) TokenWait(n uint64, now int64) int64 { return g.limit.Wait(g.bucket, n, now) }
+// KeyWait is Wait for the rate of a message key.
+func (r *Rates) KeyWait(key, n uint64, now int64) int64 { return r.keys.Wait(key, n, now) }
 
-// KeyTokenWait is TokenWait for the rate of a message key.
-func (g *Group) KeyTokenWait(key, n uint64, now int64) int64 { return g.keyRates.Wait(key, n, now) }
-
-// Rates describes the group's token buckets at now.
-func (g *Group) Rates(now int64) seal.Rates {
-	return seal.Rates{Idle: g.bucket.Idle(now), Tokens: int64(g.Tokens(now)), KeysFullIn: g.keyRates.FullIn(now)}
-}
-
-// HasKeyRate reports whether the group limits the rate of each message key.
-func (g *Group) HasKeyRate() bool { return g.keyRates.Limit().Enabled() }
-
-// TakeTokens counts n deliveries against the group's rate.
-func (g *Group) TakeTokens(n int, now int64) {
-	if n > 0 && g.limit.Enabled() {
-		g.bucket, g.dirty = g.limit.Take(g.bucket, n, now), true
-	}
-}
-
-// RefundToken undoes TakeTokens for one delivery.
-func (g *Group) RefundToken() { g.bucket, g.dirty = g.limit.Refund(g.bucket), true }
-
-// keyBucketBytes is the approximate size of a key's bucket in a checkpoint.
-const keyBucketBytes = 48
-
-// TakeKeyToken counts one delivery against the rate of a message key.
-func (gs *Set) TakeKeyToken(g *Group, key uint64) {
-	if key == 0 || !g.keyRates.Limit().Enabled() {
+// TakeKey counts one delivery against the rate of a message key.
+func (r *Rates) TakeKey(key uint64) {
+	if key == 0 || !r.PerKey() {
 		return
 	}
-	g.keyRates.Take(key, gs.Store.Stamp.Cluster)
-	gs.keyBucketChanged(g, key)
-	gs.expireKeyBuckets(g, 2) // more than it adds, so that full buckets cannot accumulate
+	r.keys.Take(key, r.g.now())
+	r.keyChanged(key)
+	r.dropFull(2) // more than it adds, so that full buckets cannot accumulate
+}
+
+// keyBucketBytes is about the size of a key's bucket in a checkpoint.
+const keyBucketBytes = 48
+
+func (r *Rates) keyChanged(key uint64) {
+	g := r.g
+	g.dirty = true
+	g.grow(keyBucketBytes)
+	if x := g.Keys.index; x != nil {
+		x.KeyChanged(key)
+	}
+}
+
+func (r *Rates) dropFull(most int) {
+	for range most {
+		key, ok := r.keys.Expire(r.g.now())
+		if !ok {
+			return
+		}
+		r.keyChanged(key)
+	}
 }
 
 // keyBucketsPerEntry bounds the buckets that ExpireKeyBuckets drops.
 const keyBucketsPerEntry = 256
 
-// ExpireKeyBuckets drops full buckets of one group with a key rate, so that idle groups release them too. The entry's index selects the
-// group, because all replicas must drop the same buckets.
+// ExpireKeyBuckets drops full buckets of one group with a key rate, so that idle groups release them too. The entry's
+// index selects the group, because all replicas must drop the same buckets.
 func (gs *Set) ExpireKeyBuckets() {
-	if n := uint64(len(gs.keyRated)); n > 0 {
-		g := gs.keyRated[gs.Store.Index%n]
-		g.sortKeyBuckets()
-		gs.expireKeyBuckets(g, keyBucketsPerEntry)
+	if g := gs.keyRated.turn(gs.Store.Index); g != nil {
+		g.Rates.sort()
+		g.Rates.dropFull(keyBucketsPerEntry)
 	}
 }
 
-func (gs *Set) expireKeyBuckets(g *Group, most int) {
-	for range most {
-		key, ok := g.keyRates.Expire(gs.Store.Stamp.Cluster)
-		if !ok {
-			return
-		}
-		gs.keyBucketChanged(g, key)
+// append appends the part of the group's row, which is empty without a limit.
+func (r *Rates) append(b []byte) []byte {
+	if r.limit.Enabled() {
+		b = r.bucket.Append(b)
 	}
-}
-
-func (gs *Set) keyBucketChanged(g *Group, key uint64) {
-	g.dirty = true
-	if g.keyIndex != nil {
-		g.keyIndex.KeyChanged(key)
-	}
-	gs.Store.DirtyBytes.Add(keyBucketBytes)
-}
-
-// listKeyRated adds a group to Set.keyRated, or removes it.
-func (gs *Set) listKeyRated(g *Group, listed bool) { setListed(&gs.keyRated, g, listed) }
-
-// appendRates appends the rate limits' part of the group's row, which is empty without a limit.
-func (g *Group) appendRates(b []byte) []byte {
-	if g.limit.Enabled() {
-		b = g.bucket.Append(b)
-	}
-	if g.keyRates.Limit().Enabled() {
-		b = binary.LittleEndian.AppendUint64(b, g.keyRates.Sum())
+	if r.PerKey() {
+		b = binary.LittleEndian.AppendUint64(b, r.keys.Sum())
 	}
 	return b
 }
 
-// parseRates decodes what appendRates wrote. The group's settings must be set.
-func (g *Group) parseRates(r *proto.Reader) {
-	g.setRates()
-	if g.limit.Enabled() {
-		g.bucket = rate.ReadBucket(&r.Reader)
+// parse decodes what append wrote. The group's settings must be set.
+func (r *Rates) parse(from *proto.Reader) {
+	r.configure(0)
+	if r.limit.Enabled() {
+		r.bucket = rate.ReadBucket(&from.Reader)
 	}
-	if g.keyRates.Limit().Enabled() {
-		r.Uint64() // loading the buckets recomputes their checksum
+	if r.PerKey() {
+		from.Uint64() // loading the buckets recomputes their checksum
 	}
 }
 
-func (gs *Set) encodeKeyBuckets(batch lsm.Batch, g *Group) {
-	g.keyRates.Save(func() {
-		_ = batch.DeleteRange(gs.Store.Key(store.RowBucket, g.Topic.Inc, g.Inc), gs.Store.Key(store.RowBucket, g.Topic.Inc, g.Inc+1), nil)
-	}, func(key uint64, b rate.Bucket) {
+// saveKeys adds the changed buckets of keys to a checkpoint.
+func (r *Rates) saveKeys(batch lsm.Batch) {
+	st, topic, group := r.g.set.Store, r.g.Topic.Inc, r.g.Inc
+	r.keys.Save(func() { deleteRows(st, batch, store.RowBucket, topic, group) }, func(key uint64, b rate.Bucket) {
 		if b == (rate.Bucket{}) {
-			_ = batch.Delete(gs.Store.Key(store.RowBucket, g.Topic.Inc, g.Inc, key), nil)
-			return
+			_ = batch.Delete(st.Key(store.RowBucket, topic, group, key), nil)
+		} else {
+			st.Put(batch, b.Append(append(st.RowBuf[:0], store.RowVersion)), store.RowBucket, topic, group, key)
 		}
-		gs.Store.Put(batch, b.Append(append(gs.Store.RowBuf[:0], store.RowVersion)), store.RowBucket, g.Topic.Inc, g.Inc, key)
 	})
 }
 
-func (gs *Set) loadKeyBucket(rowKey, row []byte) error {
-	topic, _ := store.KeyPart(rowKey, 0)
-	group, _ := store.KeyPart(rowKey, 1)
-	key, ok := store.KeyPart(rowKey, 2)
-	var g *Group
-	if t := gs.Topics.ByInc[topic]; ok && t != nil {
-		g = Of(t).ByInc[group]
+func (r *Rates) loadKey(key uint64, row []byte) error {
+	if !r.PerKey() {
+		return fmt.Errorf("token bucket of group %d, which has no key rate: %w", r.g.Inc, proto.ErrMalformed)
 	}
-	if g == nil || !g.keyRates.Limit().Enabled() {
-		return fmt.Errorf("token bucket of group %d, which has no key rate: %w", group, proto.ErrMalformed)
-	}
-	r := proto.NewReader(row)
-	if v := r.Byte(); v != store.RowVersion {
+	from := proto.NewReader(row)
+	if v := from.Byte(); v != store.RowVersion {
 		return store.RowError(store.RowBucket, v)
 	}
-	g.keyRates.Load(key, rate.ReadBucket(&r.Reader))
-	return r.Err()
+	r.keys.Load(key, rate.ReadBucket(&from.Reader))
+	return from.Err()
 }

@@ -1,70 +1,49 @@
 package group
 
 import (
-	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/internal/groups/life"
+	"tercet.dev/tercet/engine/internal/groups/unacked"
 	"tercet.dev/tercet/engine/proto"
 )
 
-// Removal selects the unacknowledged messages for RemoveAll to remove.
-type Removal struct {
-	from, To uint64
-	// Wanted filters entries by state and consumer; nil selects all. If it distinguishes live leases from other entries, Group.Fold must
-	// have run.
-	Wanted func(kind EntryKind, consumer uint32) bool
-	// except, if set, spares single entries.
-	except func(off uint64, l *Lease) bool
-	// sparesNone, if set, recognizes evicted chunks of which except would spare nothing.
-	sparesNone func(*Chunk) bool
-	// Owner, if not 0, is the one consumer whose messages are removed. It lets RemoveAll skip chunks that have none of them.
-	Owner uint32
-	// Stored, if set, skips entries whose message has been removed from the topic.
-	Stored bool
-	// Lost is the reason under which the removed messages are counted as lost. Unless it is NotLost, the group's expired leases must have
-	// been processed (Group.Fold).
-	Lost proto.LossReason
+// A removal takes many messages out of an unacknowledged set: those with offsets in [from, to) that its fields select.
+type removal struct {
+	from, to uint64
+	// wanted selects by kind and consumer, and nil selects all. If it tells running leases apart, the group must be folded.
+	wanted func(kind life.Kind, consumer uint32) bool
+	// except, if set, spares single messages. sparesNone, if set, recognizes evicted chunks of which it would spare none.
+	except     unacked.Filter
+	sparesNone func(*unacked.Chunk) bool
+	// owner, if not 0, is the only consumer that wanted selects, so that other chunks can be skipped.
+	owner uint32
+	// stored spares the messages that have been removed from the topic.
+	stored bool
+	// lost is the reason under which the messages count as lost. Unless it is NotLost, the group must be folded.
+	lost proto.LossReason
 }
 
-// RemoveAll removes the selected unacknowledged messages and returns their number. Evicted chunks are read only if a part of them is
-// selected.
-func (g *Group) RemoveAll(r Removal) int {
-	wanted := func(kind EntryKind, consumer uint32) bool { return r.Wanted == nil || r.Wanted(kind, consumer) }
-	if r.Stored {
+func (r removal) wants(kind life.Kind, consumer uint32) bool {
+	return r.wanted == nil || r.wanted(kind, consumer)
+}
+
+// run removes the messages and returns their number. It reads an evicted chunk only if a part of it is selected.
+func (r removal) run(g *Group) (n int) {
+	if r.stored {
 		r.from = max(r.from, g.Topic.First())
 	}
-	n := 0
-	for c := range g.ChunksIn(r.from, r.To) {
-		if r.Owner != 0 && !c.mayHold(r.Owner) {
+	for c := range g.Unacked.ChunksIn(r.from, r.to) {
+		if r.owner != 0 && !c.MayHold(r.owner) {
 			continue
 		}
-		if s := c.Summary; s != nil {
-			if !s.has(func(k entryClass) bool { return wanted(k.kind, k.consumer) }) {
-				continue
-			}
-			live, end, deleted := c.live, g.EndOf(c), 0
-			if r.Stored {
-				deleted = int(g.markedEntries(c))
-			}
-			if deleted == live {
-				continue
-			}
-			unspared := r.except == nil || r.sparesNone != nil && r.sparesNone(c)
-			whole := unspared && r.from <= c.Base && end <= r.To && deleted == 0 &&
-				!s.has(func(k entryClass) bool { return !wanted(k.kind, k.consumer) })
-			// The summary names the lost offsets only if all are.
-			records := g.recordsOffsets(r.Lost)
-			named := live == 1<<g.shift && !s.has(func(k entryClass) bool { return k.kind == KindAcked })
-			discarded := whole && (!records || named) && g.discard(c, func(EntryKind) proto.LossReason { return r.Lost })
-			if discarded {
-				if records {
-					g.losses.Record(c.Base, end, r.Lost)
-				}
-				n += live
+		if c.Evicted() {
+			if removed, done := r.runUnread(g, c); done {
+				n += removed
 				continue
 			}
 		}
-		g.EachIn(c, r.from, r.To, func(off uint64, l *Lease) {
-			if wanted(l.Kind(), l.consumer) && !(r.Stored && g.Topic.Removed(off)) && (r.except == nil || !r.except(off, l)) {
-				g.RemoveAsLost(off, l, r.Lost)
+		c.EachIn(r.from, r.to, func(off uint64, m *life.Message) {
+			if r.wants(m.Kind(), m.Consumer()) && !(r.stored && g.Topic.Removed(off)) && (r.except == nil || !r.except(off, m)) {
+				g.Leases.Remove(off, m, r.lost)
 				n++
 			}
 		})
@@ -72,60 +51,86 @@ func (g *Group) RemoveAll(r Removal) int {
 	return n
 }
 
-// removeStep is RemoveAll for one step, from feature level 8. It returns the offset at which to continue, or r.To. It counts the chunks
-// that a replica would have to read if they were evicted, so that all stop at the same one.
-func (gs *Set) removeStep(g *Group, r Removal) (n int, next uint64) {
-	g.assertFolded()
-	if gs.Store.Level < feature.Level8 {
-		return g.RemoveAll(r), r.To
+// runUnread is run for an evicted chunk of which nothing or everything is selected.
+func (r removal) runUnread(g *Group, c *unacked.Chunk) (n int, done bool) {
+	if !c.Has(func(k unacked.Class) bool { return r.wants(k.Kind, k.Consumer) }) {
+		return 0, true
 	}
-	budget := gs.stepSize()
-	for c := range g.ChunksIn(r.from, r.To) {
+	n, deleted := c.Len(), 0
+	if r.stored {
+		deleted = int(c.Deleted())
+	}
+	if deleted == n {
+		return 0, true
+	}
+	unspared := r.except == nil || r.sparesNone != nil && r.sparesNone(c)
+	whole := unspared && r.from <= c.Base() && c.End() <= r.to && deleted == 0 &&
+		!c.Has(func(k unacked.Class) bool { return !r.wants(k.Kind, k.Consumer) })
+	// The summary names the lost offsets only if all are.
+	records := g.Losses.recordsOffsets(r.lost)
+	named := c.Full() && !c.Has(func(k unacked.Class) bool { return k.Kind == life.KindFinished })
+	if !whole || records && !named || !g.Unacked.Discard(c, func(life.Kind) proto.LossReason { return r.lost }) {
+		return 0, false
+	}
+	if records {
+		g.Losses.offsets.Record(c.Base(), c.End(), r.lost)
+	}
+	return n, true
+}
+
+// step is run for one step. It returns the offset at which to continue, or r.to. It counts the chunks that a replica
+// would have to read if they were evicted, so that all stop at the same one.
+func (r removal) step(g *Group) (n int, next uint64) {
+	g.Unacked.AssertFolded()
+	if !g.Rules().WorksInSteps {
+		return r.run(g), r.to
+	}
+	budget := g.set.stepSize()
+	for c := range g.Unacked.ChunksIn(r.from, r.to) {
 		if budget <= 0 {
-			return n, c.Base
+			return n, c.Base()
 		}
-		one, live := r, c.live
-		one.from, one.To = max(r.from, c.Base), min(r.To, g.EndOf(c))
-		removed := g.RemoveAll(one)
-		if removed > 0 && (removed < live || g.recordsOffsets(r.Lost)) {
-			budget -= live + chunkCost
+		one, live := r, c.Len()
+		one.from, one.to = max(r.from, c.Base()), min(r.to, c.End())
+		removed := one.run(g)
+		if removed > 0 && (removed < live || g.Losses.recordsOffsets(r.lost)) {
+			budget -= live + unacked.ChunkCost
 		}
 		n += removed
 	}
-	return n, r.To
+	return n, r.to
 }
 
-// DropRefs removes the entries of the messages below an offset, which are about to be trimmed, and returns their number. It spares the
-// entries of messages that were deleted earlier, as far as one step can tell them apart.
-func (gs *Set) DropRefs(g *Group, to uint64) int {
-	g.assertFolded()
-	n, next := gs.removeStep(g, Removal{from: g.Topic.First(), To: to, Stored: true, Lost: proto.LostRemoved})
-	return n + g.RemoveAll(Removal{from: next, To: to, Lost: proto.LostRemoved})
+// DropRefs removes the messages below an offset, which are about to be trimmed, and returns their number. It spares
+// those that were deleted earlier, as far as one step can tell them apart.
+func (s *Stream) DropRefs(to uint64) int {
+	n, next := removal{from: s.g.Topic.First(), to: to, stored: true, lost: proto.LostRemoved}.step(s.g)
+	return n + removal{from: next, to: to, lost: proto.LostRemoved}.run(s.g)
 }
 
 // DropTrimmedRetries removes the retries whose messages have been trimmed, due or not.
-func (g *Group) DropTrimmedRetries() {
-	g.assertFolded()
-	waiting := func(kind EntryKind, _ uint32) bool { return kind == KindWaiting }
-	g.RemoveAll(Removal{To: g.Topic.First(), Lost: proto.LostRemoved, Wanted: waiting})
+func (s *Stream) DropTrimmedRetries() {
+	s.g.Unacked.AssertFolded()
+	waiting := func(kind life.Kind, _ uint32) bool { return kind == life.KindWaiting }
+	removal{to: s.g.Topic.First(), wanted: waiting, lost: proto.LostRemoved}.run(s.g)
 }
 
-// TrimmedRefs selects entries whose messages have been trimmed. Pending excludes the live leases of HTTP consumers.
+// TrimmedRefs selects messages that have been trimmed. Pending excludes the live leases of the queue protocol.
 type TrimmedRefs struct{ Pending, DeadLetters bool }
 
-func (r TrimmedRefs) has(kind EntryKind, consumer uint32) bool {
-	return r.Pending && (kind == KindWaiting || kind == KindLeased && consumer != 0) || r.DeadLetters && kind == KindDeadLetter
+func (r TrimmedRefs) has(kind life.Kind, consumer uint32) bool {
+	return r.Pending && (kind == life.KindWaiting || kind == life.KindLeased && consumer != 0) ||
+		r.DeadLetters && kind == life.KindDeadLetter
 }
 
-// DropTrimmed removes the selected entries, and returns how many it has removed at once. The rest is left to a cleanup or, during
-// another cleanup, to the next trim.
-func (gs *Set) DropTrimmed(g *Group, refs TrimmedRefs) int {
-	g.assertFolded()
-	first := g.Topic.First()
-	n, next := gs.removeStep(g, Removal{To: first, Lost: proto.LostRemoved, Wanted: refs.has})
-	if next < first && !g.CleaningUp() {
-		c := gs.beginCleanup(g)
-		c.low, c.high, c.to, c.dropped = next, first, first, refs
+// DropTrimmed removes the selected messages, and returns how many it has removed at once. The rest is left to a cleanup
+// or, during another cleanup, to the next trim.
+func (s *Stream) DropTrimmed(refs TrimmedRefs) int {
+	g, first := s.g, s.g.Topic.First()
+	n, next := removal{to: first, wanted: refs.has, lost: proto.LostRemoved}.step(g)
+	if next < first && !g.Cleanup.Active() {
+		w := g.Cleanup.begin()
+		w.low, w.high, w.to, w.dropped = next, first, first, refs
 	}
 	return n
 }

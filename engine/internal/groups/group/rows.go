@@ -3,6 +3,7 @@ package group
 import (
 	"encoding/binary"
 	"fmt"
+	"math"
 
 	"tercet.dev/tercet/engine/internal/groups/ledger"
 	"tercet.dev/tercet/engine/internal/messages/topic"
@@ -14,193 +15,244 @@ import (
 	"tercet.dev/tercet/internal/codec"
 )
 
-// SaveRemoved deletes the rows of deleted groups.
-func (gs *Set) SaveRemoved(batch lsm.Batch) {
-	for _, ids := range gs.removedGroups {
-		if gs.Topics.ByInc[ids[0]] == nil {
-			continue // the group's rows were deleted with its topic
-		}
-		_ = batch.Delete(gs.Store.Key(store.RowGroup, ids[0], ids[1]), nil)
-		for _, kind := range []byte{store.RowChunk, store.RowConsumer, store.RowTurn, store.RowBucket} {
-			_ = batch.DeleteRange(gs.Store.Key(kind, ids[0], ids[1]), gs.Store.Key(kind, ids[0], ids[1]+1), nil)
-		}
-	}
-	gs.removedGroups = nil
+// The flags of a group's row say which parts follow, in this order.
+const (
+	rowSettings = 1 << iota
+	rowDeployments
+	rowLedger
+	rowLostOffsets
+	rowAside
+	rowForeign
+	rowParking
+	rowUnsorted
+	rowFlags = iota
+)
+
+// A second byte of flags follows those parts.
+const (
+	rowValkey = 1 << iota
+	rowVersion
+	rowStreamFlags = iota
+)
+
+// AppendRow appends the group's row, which Set.Parse decodes. Its chunks, consumers, turns and buckets have their own.
+func (g *Group) AppendRow(b []byte) []byte {
+	return g.appendRowWith(b, g.Losses.Counts, g.Losses.offsets)
 }
 
-// Save adds the changed groups to a checkpoint.
-func (gs *Set) Save(batch lsm.Batch) {
-	for _, g := range gs.All {
-		if g == nil {
-			continue
-		}
-		tinc := g.Topic.Inc
-		g.foldDirty(gs.Store.Stamp.Cluster)
-		for _, key := range g.gone {
-			_ = batch.Delete(gs.Store.Key(store.RowChunk, tinc, g.Inc, key), nil)
-		}
-		g.gone = nil
-		if !g.dirty {
-			continue
-		}
-		g.dirty = false
-		g.losses.DropBelow(g.Topic.Floor().Offset)
-		gs.Store.Put(batch, g.AppendRow(gs.Store.RowBuf[:0]), store.RowGroup, tinc, g.Inc)
-		gs.encodeConsumers(batch, g)
-		gs.EncodeChunks(batch, g)
-		gs.encodeTurns(batch, g)
-		gs.encodeKeyBuckets(batch, g)
+func (g *Group) appendRowWith(b []byte, lost proto.Lost, offsets ledger.Losses) []byte {
+	ds, l, unsorted := &g.Deployments, &g.Losses.Ledger, g.Rates.keys.Unsorted()
+	f := proto.Flags(!DefaultSettings(&g.Settings), len(g.Cursors.Deployments()) > 0,
+		lost != proto.Lost{} || l.Low > 0 || len(l.Credits) > 0 || g.Override != OverrideState{}, len(offsets) > 0,
+		ds.aside != nil, len(ds.roster.foreign) > 0, g.DeadLetters.parking != nil, unsorted != 0)
+	b = proto.AppendStreamID(codec.AppendBytes(append(b, store.RowVersion, f), g.Name), g.Cursors.LastID())
+	for _, n := range [...]uint64{g.Cursors.Next(), g.Leases.epoch, g.Leases.delivered, g.Leases.redelivered, g.Leases.acked} {
+		b = binary.AppendUvarint(b, n)
 	}
-}
-
-// AppendRow appends the group's checkpoint row, which Parse decodes.
-func (g *Group) AppendRow(b []byte) []byte { return g.appendRowWith(b, g.Lost, g.losses) }
-
-func (g *Group) appendRowWith(b []byte, lost proto.Lost, losses ledger.Losses) []byte {
-	more := !DefaultSettings(&g.Settings)
-	levelFour := lost != proto.Lost{} || g.Ledger.Low > 0 || len(g.Ledger.Credits) > 0 || g.Override != OverrideState{}
-	unsorted := g.keyRates.Unsorted()
-	b = append(b, store.RowVersion, proto.Flags(more, len(g.Parts) > 0, levelFour, len(losses) > 0,
-		g.aside != nil, len(g.roster.foreign) > 0, g.parking != nil, unsorted != 0))
-	b = codec.AppendBytes(b, g.Name)
-	b = proto.AppendStreamID(b, g.lastID)
-	b = binary.AppendUvarint(b, g.next)
-	b = binary.AppendUvarint(b, g.epoch)
-	b = binary.AppendUvarint(b, g.delivered)
-	b = binary.AppendUvarint(b, g.redelivered)
-	b = binary.AppendUvarint(b, g.acked)
-	if more {
-		b = g.appendRates(settings.AppendGroup(b, &g.Settings))
+	if f&rowSettings != 0 {
+		b = g.Rates.append(settings.AppendGroup(b, &g.Settings))
 	}
 	if g.Keyed() {
-		b = binary.LittleEndian.AppendUint64(binary.AppendUvarint(b, g.lookAheadEnd), g.Turns.sum)
+		b = binary.LittleEndian.AppendUint64(binary.AppendUvarint(b, g.Keys.lookAheadEnd), g.Keys.turns.sum)
 	}
-	if len(g.Parts) > 0 {
-		b = g.appendParts(b)
+	if f&rowDeployments != 0 {
+		b = g.Cursors.AppendDeployments(b)
 	}
-	if levelFour {
-		b = g.Override.append(g.Ledger.Append(proto.AppendLost(b, &lost)))
+	if f&rowLedger != 0 {
+		b = g.Override.append(l.Append(proto.AppendLost(b, &lost)))
 	}
-	if len(losses) > 0 {
-		b = losses.Append(b)
+	if f&rowLostOffsets != 0 {
+		b = offsets.Append(b)
 	}
-	if g.aside != nil {
-		b = g.aside.append(b)
+	if f&rowAside != 0 {
+		b = ds.aside.append(b)
 	}
-	if len(g.roster.foreign) > 0 {
-		b = g.roster.append(b)
+	if f&rowForeign != 0 {
+		b = ds.roster.append(b)
 	}
-	if g.parking != nil {
-		b = g.parking.append(b)
+	if f&rowParking != 0 {
+		b = g.DeadLetters.parking.append(b)
 	}
-	if unsorted != 0 {
+	if f&rowUnsorted != 0 {
 		b = binary.AppendUvarint(b, unsorted)
 	}
-	b = g.streamGroup.append(b)
-	if g.cleanup != nil {
-		b = g.cleanup.append(b)
+	b = append(b, proto.Flags(g.Stream.valkey, g.version > 0))
+	if g.version > 0 {
+		b = binary.AppendUvarint(b, g.version)
+	}
+	b = binary.AppendUvarint(codec.AppendVarint(b, g.Stream.entriesRead), uint64(g.Consumers.LastNumber()))
+	if g.Cleanup.Active() {
+		b = g.Cleanup.work.append(b)
 	}
 	return b
 }
 
-// Parse decodes the row of a group of t. Its chunks and consumers have rows of their own.
-func Parse(t *topic.Topic, inc uint64, row []byte) (*Group, error) {
+// Parse decodes the row of a group of t. The set does not list the result.
+func (gs *Set) Parse(t *topic.Topic, inc uint64, row []byte) (*Group, error) {
 	r := proto.NewReader(row)
 	if v := r.Byte(); v != store.RowVersion {
 		return nil, store.RowError(store.RowGroup, v)
 	}
-	f := r.Flags(8)
-	g := New(t, r.Text(), inc)
-	g.lastID, g.next, g.epoch = r.StreamID(), r.Uvarint(), r.Uvarint()
-	g.delivered, g.redelivered, g.acked = r.Uvarint(), r.Uvarint(), r.Uvarint()
-	if f&1 != 0 {
+	f := r.Flags(rowFlags)
+	g := gs.New(t, r.Text(), inc)
+	g.Cursors.SetLastID(r.StreamID())
+	g.Cursors.MoveTo(r.Uvarint())
+	g.Leases.epoch, g.Leases.delivered, g.Leases.redelivered, g.Leases.acked = r.Uvarint(), r.Uvarint(), r.Uvarint(), r.Uvarint()
+	if f&rowSettings != 0 {
 		g.Settings = r.GroupSettings()
-		g.indexExcludes()
-		g.parseRates(&r)
+		g.Rates.parse(&r)
 	}
 	if g.Keyed() {
-		g.lookAheadEnd = r.Uvarint()
-		r.Uint64() // skip the stored checksum of the keys' round-robin positions; LoadTurns recomputes it
+		g.Keys.lookAheadEnd = r.Uvarint()
+		r.Uint64() // loading the turns recomputes their checksum
 	}
-	if f&2 != 0 {
-		g.parseParts(&r)
+	if f&rowDeployments != 0 {
+		g.Cursors.ReadDeployments(&r)
 	}
-	if f&4 != 0 {
-		g.Lost, g.Ledger, g.Override = r.Lost(), ledger.Parse(&r), parseOverride(&r)
+	if f&rowLedger != 0 {
+		g.Losses.Counts, g.Losses.Ledger, g.Override = r.Lost(), ledger.Parse(&r), parseOverride(&r)
 	}
-	if f&8 != 0 {
-		g.losses = ledger.ParseLosses(&r)
+	if f&rowLostOffsets != 0 {
+		g.Losses.offsets = ledger.ParseLosses(&r)
 	}
-	if f&16 != 0 {
-		g.aside = parseAside(&r)
+	if f&rowAside != 0 {
+		g.Deployments.aside = parseAside(&r)
 	}
-	if f&32 != 0 {
-		g.roster = parseRoster(&r)
+	if f&rowForeign != 0 {
+		g.Deployments.roster = parseRoster(&r)
 	}
-	g.roster.standings = standingsOf(g.Override.Layers)
-	if f&64 != 0 {
-		g.parking = parseParking(&r)
+	g.Deployments.roster.statuses = statusesOf(g.Override.Layers)
+	if f&rowParking != 0 {
+		g.DeadLetters.parking = parseParking(&r)
 	}
 	g.derive()
-	if f&128 != 0 {
-		g.keyRates.LoadUnsorted(r.Uvarint())
+	if f&rowUnsorted != 0 {
+		g.Rates.keys.LoadUnsorted(r.Uvarint())
 	}
-	g.streamGroup = parseStreamGroup(&r)
+	f = r.Flags(rowStreamFlags)
+	if f&rowVersion != 0 {
+		g.version = r.Uvarint()
+	}
+	g.Stream.valkey, g.Stream.entriesRead = f&rowValkey != 0, r.Varint()
+	g.Consumers.LoadLastNumber(uint32(r.UpTo(math.MaxUint32)))
 	if len(r.Rest) > 0 {
-		g.cleanup = parseCleanup(&r)
+		g.Cleanup.work = parseCleanupWork(&r)
 	}
 	return g, r.Err()
 }
 
-// Load reads the groups of the last checkpoint, with their consumers and unacknowledged messages.
+// deleteRows deletes a group's rows of one kind.
+func deleteRows(st *store.Store, batch lsm.Batch, kind byte, topic, group uint64) {
+	_ = batch.DeleteRange(st.Key(kind, topic, group), st.Key(kind, topic, group+1), nil)
+}
+
+// SaveRemoved has a checkpoint delete the rows of deleted groups.
+func (gs *Set) SaveRemoved(batch lsm.Batch) {
+	for _, ids := range gs.removed {
+		if gs.Topics.ByInc[ids[0]] == nil {
+			continue // they were deleted with the topic's
+		}
+		_ = batch.Delete(gs.Store.Key(store.RowGroup, ids[0], ids[1]), nil)
+		for _, kind := range []byte{store.RowChunk, store.RowConsumer, store.RowTurn, store.RowBucket} {
+			deleteRows(gs.Store, batch, kind, ids[0], ids[1])
+		}
+	}
+	gs.removed = nil
+}
+
+// Save adds the changed groups to a checkpoint.
+func (gs *Set) Save(batch lsm.Batch) {
+	st := gs.Store
+	for g := range gs.each {
+		if g.Dirty() && g.Rules().CountsLosses {
+			g.Unacked.FoldDirty(g.now())
+		}
+		g.Unacked.SaveRemoved(batch)
+		if !g.Dirty() {
+			continue
+		}
+		g.markClean()
+		g.Losses.offsets.DropBelow(g.Topic.Floor().Offset)
+		st.Put(batch, g.AppendRow(st.RowBuf[:0]), store.RowGroup, g.Topic.Inc, g.Inc)
+		g.Consumers.Save(st, batch, g.Topic.Inc, g.Inc)
+		g.Unacked.Save(batch)
+		g.Keys.turns.save(st, batch, g.Topic.Inc, g.Inc)
+		g.Rates.saveKeys(batch)
+	}
+}
+
+// Load reads the groups of the last checkpoint, except their turns.
 func (gs *Set) Load() error {
-	err := gs.Store.Scan(store.RowGroup, func(key, v []byte) error {
+	err := gs.Store.Scan(store.RowGroup, func(key, row []byte) error {
 		tinc, _ := store.KeyPart(key, 0)
 		ginc, _ := store.KeyPart(key, 1)
 		t := gs.Topics.ByInc[tinc]
 		if t == nil {
 			return fmt.Errorf("group %d of unknown topic %d: %w", ginc, tinc, proto.ErrMalformed)
 		}
-		g, err := Parse(t, ginc, v)
+		g, err := gs.Parse(t, ginc, row)
 		if err != nil {
 			return err
 		}
 		g.Name = gs.Store.OldNames.Share(g.Name)
-		gs.add(t, g)
+		gs.add(g)
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	if err := gs.Store.Scan(store.RowConsumer, gs.loadConsumer); err != nil {
+	err = gs.loadRows(store.RowConsumer, "consumer", func(g *Group, number uint64, row []byte) error {
+		return g.Consumers.Load(uint32(number), row, gs.Store.Window != nil)
+	})
+	if err != nil {
 		return err
 	}
-	if err := gs.Store.Scan(store.RowChunk, gs.loadChunk); err != nil {
+	err = gs.loadRows(store.RowChunk, "unsettled messages", func(g *Group, key uint64, row []byte) error {
+		return g.Unacked.Load(key, row)
+	})
+	if err != nil {
 		return err
 	}
-	if err := gs.Store.Scan(store.RowBucket, gs.loadKeyBucket); err != nil {
-		return err
+	for g := range gs.each {
+		g.Unacked.RebuildTimers()
 	}
-	for _, g := range gs.All {
-		g.rebuild()
-	}
-	for _, t := range gs.Topics.ByInc { // the timers differ, so map order does not matter
-		if at := t.UnclaimedAt(); at != 0 {
-			gs.unclaimed.Push(order.Timer{At: at, Off: t.Inc})
-		}
-	}
-	return nil
+	gs.Unrouted.load()
+	return gs.loadRows(store.RowBucket, "token bucket", func(g *Group, key uint64, row []byte) error {
+		return g.Rates.loadKey(key, row)
+	})
 }
 
-// AppendHash appends the groups as of now, in the canonical encoding that the state hash covers. drain may empty the buffer.
+// LoadTurns reads the turns of the fair groups.
+func (gs *Set) LoadTurns() error {
+	return gs.loadRows(store.RowTurn, "turn", func(g *Group, key uint64, row []byte) error {
+		return g.Keys.turns.load(key, row)
+	})
+}
+
+// loadRows visits the rows of a kind whose keys are a topic, a group and a number. what names them in errors.
+func (gs *Set) loadRows(kind byte, what string, load func(g *Group, number uint64, row []byte) error) error {
+	return gs.Store.Scan(kind, func(key, row []byte) error {
+		tinc, _ := store.KeyPart(key, 0)
+		ginc, _ := store.KeyPart(key, 1)
+		number, ok := store.KeyPart(key, 2)
+		t := gs.Topics.ByInc[tinc]
+		if !ok || t == nil || Of(t).ByInc[ginc] == nil {
+			return fmt.Errorf("%s of unknown group %d: %w", what, ginc, proto.ErrMalformed)
+		}
+		return load(Of(t).ByInc[ginc], number, row)
+	})
+}
+
+// AppendHash appends the groups as of now, in the canonical encoding that the state hash covers. drain may empty the
+// buffer.
 func (s *List) AppendHash(b []byte, now int64, drain func([]byte) []byte) []byte {
 	var row []byte
 	b = binary.AppendUvarint(b, uint64(len(s.ByInc)))
 	for _, inc := range order.SortedKeys(s.ByInc) {
 		g := s.ByInc[inc]
-		row = g.appendRowWith(row[:0], g.lostAt(now), nil)
+		row = g.appendRowWith(row[:0], g.Losses.countsAt(now), nil)
 		b = codec.AppendBytes(binary.AppendUvarint(b, inc), row)
-		b = drain(append(g.appendChunks(g.appendConsumers(b, drain), now), 0))
+		b = drain(append(g.Unacked.AppendHash(g.Consumers.AppendHash(b, drain), now), 0))
 	}
 	return b
 }

@@ -1,10 +1,8 @@
 package group
 
 import (
-	"slices"
-
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/groups/rate"
+	"tercet.dev/tercet/engine/internal/groups/unacked"
 	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/storage/store"
@@ -13,86 +11,75 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Set holds a shard's consumer groups, and what they share: the memory budget, the limit on leases and the long polls' timers.
+// Set holds a shard's groups, and what they share: memory, the limit on leases, and the work at the end of a log entry.
 type Set struct {
 	Store  *store.Store
 	Topics *topic.Set
-	// keepsAcknowledged reports whether DropAcknowledged is suspended for a topic.
-	keepsAcknowledged func(topic string) bool
 
-	All        []*Group // indexed by Group.number; nil where a group was deleted
-	freeGroups []uint64 // free indexes in All, left by deleted groups
-	// removedGroups lists the deleted groups, as (topic, group) numbers, whose rows the next checkpoint deletes.
-	removedGroups [][2]uint64
-	keyRated      []*Group // the groups with a key rate, sorted by Inc
-	sweeping      []*Group // includes the groups with a scheduled sweep, sorted by Inc
-	cleaning      []*Group // the groups with a cleanup, sorted by Inc
-	announcing    []*Group // the groups with a deadLetterTopic, sorted by Inc
-	parking       parkingSchedule
-	unclaimed     order.Timers // the topics by UnclaimedAt, with their numbers as offsets
-	large         largeGroups
-	keyCache      any
-	slots         slotPool
-	Pager         pager
-	Limit         shardLimit
-	Past          pastLeases
-	due           order.Timers // groups with long polls, by the time at which a message next becomes deliverable
-	foldAt        int          // index in All of the group whose expired leases the next log entry cleans up
+	All  []*Group // by Group.number; nil where a group was deleted
+	free []uint64 // those indexes
+	// removed lists the deleted groups, as numbers of topic and group, whose rows the next checkpoint deletes.
+	removed [][2]uint64
+
+	Pager    unacked.Pager
+	Limit    ShardLimit
+	Past     PastLeases
+	Large    LargeGroups
+	Parking  ParkingSchedule
+	Unrouted Unrouted
+	Drops    Drops
+
+	// These have the groups with a key rate, a cleanup and a deadLetterTopic. sweeping includes those with a sweep.
+	keyRated, cleaning, announcing, sweeping groupList
+	// due has the timers of Polls.RecheckAt, and rechecked the groups of the current entry's calls of Polls.Recheck.
+	due       order.Timers
+	rechecked []*Group
+	foldAt    int // the index in All of the group that the next entry folds
+	keyCache  any
 
 	// These limits are constants, except in tests.
 	UnackedMax, ValkeyMax, ConsumersMax int
 	SharedUndeliveredMax                uint64
-
-	// The following fields are reused by each log entry.
-
-	done    []doneNote // the messages acknowledged in topics that delete acknowledged messages
-	touched []*Group   // the groups whose long polls have to be checked
 }
 
-// NewSet returns an empty set with the default limits.
+// NewSet returns an empty set with the default limits. keepsAcknowledged reports whether DropAcknowledged is suspended
+// for a topic.
 func NewSet(ts *topic.Set, keepsAcknowledged func(topic string) bool) *Set {
-	return &Set{Store: ts.Store, Topics: ts, keepsAcknowledged: keepsAcknowledged, parking: newParkingSchedule(),
-		Limit:      shardLimit{Allowance: limits.UnsettledAlways, Limit: limits.UnsettledPerShardMax},
-		UnackedMax: limits.UnsettledPerGroupMax, ValkeyMax: limits.UnsettledPerValkeyGroupMax, ConsumersMax: limits.ConsumersPerGroupMax,
-		SharedUndeliveredMax: limits.ParkedUndeliveredSharedBytes}
+	gs := &Set{Store: ts.Store, Topics: ts,
+		Limit:      ShardLimit{Allowance: limits.UnsettledAlways, Limit: limits.UnsettledPerShardMax},
+		UnackedMax: limits.UnsettledPerGroupMax, ValkeyMax: limits.UnsettledPerValkeyGroupMax,
+		ConsumersMax: limits.ConsumersPerGroupMax, SharedUndeliveredMax: limits.ParkedUndeliveredSharedBytes}
+	gs.Pager.Reset(gs.Store)
+	gs.Large.gs, gs.Unrouted.gs, gs.Parking = gs, gs, newParkingSchedule(gs)
+	gs.Drops = Drops{gs: gs, suspended: keepsAcknowledged}
+	return gs
 }
 
 // Reset forgets all groups.
 func (gs *Set) Reset() {
-	gs.sweeping, gs.cleaning, gs.announcing = nil, nil, nil
-	gs.keyCache = nil
-	gs.large.clear()
-	gs.All, gs.removedGroups, gs.freeGroups, gs.touched = nil, nil, nil, nil
-	gs.Limit.Held, gs.Limit.leases, gs.Limit.Full = 0, 0, false
-	gs.slots, gs.Pager = slotPool{}, pager{gs: gs}
-	gs.Past = pastLeases{stamp: &gs.Store.Stamp, Last: make([]PastLease, pastLeasesMax)}
-	gs.due, gs.foldAt, gs.keyRated, gs.parking, gs.unclaimed = nil, 0, nil, newParkingSchedule(), nil
+	gs.All, gs.free, gs.removed = nil, nil, nil
+	gs.Pager.Reset(gs.Store)
+	gs.Large.clear()
+	gs.Limit.Full, gs.Past = false, PastLeases{Last: make([]PastLease, pastLeasesMax)}
+	gs.Parking, gs.Unrouted.timers = newParkingSchedule(gs), nil
+	gs.keyRated, gs.cleaning, gs.announcing, gs.sweeping = nil, nil, nil, nil
+	gs.due, gs.rechecked, gs.foldAt, gs.keyCache = nil, nil, 0, nil
 }
 
-// Begin starts a log entry: it clears the lists of acknowledged messages and of groups whose long polls must be rechecked.
-func (gs *Set) Begin() { gs.touched, gs.done = gs.touched[:0], gs.done[:0] }
+// Begin starts a log entry.
+func (gs *Set) Begin() { gs.rechecked, gs.Drops.done = gs.rechecked[:0], gs.Drops.done[:0] }
 
-// List holds the groups of one topic.
-type List struct {
-	ByName  map[string]*Group
-	ByInc   map[uint64]*Group
-	Waiting []*Group // the groups with long polls
-	Keyed   []*Group // the groups that deliver by key
-	parking []*Group // the groups that park undelivered messages
-	// settingAside includes the groups that set messages aside, sorted by Inc.
-	settingAside []*Group
-}
-
-// noGroups is the shared, read-only List of every topic that has never had a group.
-var noGroups List
-
-// Of returns the groups of a topic.
-func Of(t *topic.Topic) *List {
-	if groups, ok := t.Attached().(*List); ok {
-		return groups
+// each yields the groups in an order that differs between nodes.
+func (gs *Set) each(yield func(*Group) bool) {
+	for _, g := range gs.All {
+		if g != nil && !yield(g) {
+			return
+		}
 	}
-	return &noGroups
 }
+
+// Announcing returns the groups that have a deadLetterTopic, sorted by Inc.
+func (gs *Set) Announcing() []*Group { return gs.announcing }
 
 // Find returns a group, or TopicNotFound or GroupNotFound.
 func (gs *Set) Find(topic, name string) (*Group, errs.Code) {
@@ -107,28 +94,24 @@ func (gs *Set) Find(topic, name string) (*Group, errs.Code) {
 	return g, errs.OK
 }
 
-// add registers g with its topic and with the shard's pager, limit and list of groups.
-func (gs *Set) add(t *topic.Topic, g *Group) {
+// add lists a group in the set and with its topic.
+func (gs *Set) add(g *Group) {
+	t := g.Topic
 	if t.Attached() == nil {
 		t.Attach(&List{ByName: make(map[string]*Group), ByInc: make(map[uint64]*Group)})
 	}
-	Of(t).ByName[g.Name] = g
-	Of(t).ByInc[g.Inc] = g
-	g.pool, g.shard, g.past, g.level = &gs.slots, &gs.Limit, &gs.Past, &gs.Store.Level
-	g.pager, g.shift, g.fork = &gs.Pager, gs.chunkShift(), gs.Store.Fork
-	g.Turns.of.Pool, g.Turns.unsaved.Pool = gs.Store.Spill, gs.Store.Spill
-	g.keyRates.UsePool(gs.Store.Spill)
-	gs.Limit.Held += g.Unacked()
-	g.rekey(&proto.GroupSettings{})
-	g.listAside()
-	gs.listSweeping(g)
-	gs.listCleaning(g)
-	gs.listKeyRated(g, g.keyRates.Limit().Enabled())
-	setListed(&gs.announcing, g, g.notices.enabled)
-	gs.setParking(g, g.parking)
-	if n := len(gs.freeGroups); n > 0 {
-		g.number = gs.freeGroups[n-1]
-		gs.freeGroups = gs.freeGroups[:n-1]
+	Of(t).ByName[g.Name], Of(t).ByInc[g.Inc] = g, g
+	g.Keys.turns.of.Pool, g.Keys.turns.unsaved.Pool = gs.Store.Spill, gs.Store.Spill
+	g.Rates.keys.UsePool(gs.Store.Spill)
+	g.Keys.configure(&proto.GroupSettings{})
+	g.Deployments.list()
+	gs.sweeping.put(g, g.Deployments.roster.unswept > 0)
+	gs.cleaning.put(g, g.Cleanup.Active())
+	gs.keyRated.put(g, g.Rates.PerKey())
+	gs.announcing.put(g, g.DeadLetters.announces)
+	gs.Parking.set(g, g.DeadLetters.parking)
+	if n := len(gs.free); n > 0 {
+		g.number, gs.free = gs.free[n-1], gs.free[:n-1]
 		gs.All[g.number] = g
 		return
 	}
@@ -136,26 +119,26 @@ func (gs *Set) add(t *topic.Topic, g *Group) {
 	gs.All = append(gs.All, g)
 }
 
-// addNew is add for a group that a command creates.
-func (gs *Set) addNew(t *topic.Topic, g *Group) {
-	gs.add(t, g)
-	if gs.Store.Level >= feature.Level10 {
-		t.SetUnclaimedAt(0)
-		gs.updateParking(g, &g.policies)
+// create returns a group for a command to fill in and to pass to addNew.
+func (gs *Set) create(t *topic.Topic, name string) *Group {
+	gs.Store.Incarnations++
+	g := gs.New(t, name, gs.Store.Incarnations)
+	g.dirty = true
+	g.grow(len(name) + 64)
+	return g
+}
+
+func (gs *Set) addNew(g *Group) {
+	gs.add(g)
+	if g.Rules().CountsLossesWithoutGroup {
+		g.Topic.SetUnclaimedAt(0)
+	}
+	if g.Rules().KeepsDeadLettersByDefault {
+		g.DeadLetters.updateParking(&g.Policies)
 	}
 }
 
-// setListed adds g to a list that is sorted by Inc, or removes it.
-func setListed(list *[]*Group, g *Group, listed bool) {
-	switch i, found := slices.BinarySearchFunc(*list, g, byInc); {
-	case listed && !found:
-		*list = slices.Insert(*list, i, g)
-	case found && !listed:
-		*list = slices.Delete(*list, i, i+1)
-	}
-}
-
-// Ensure returns the group, creating it if needed, or the error code that prevents its creation.
+// Ensure returns a group, creating it if need be, or the error that prevents that.
 func (gs *Set) Ensure(t *topic.Topic, name []byte, latest bool) (*Group, errs.Code) {
 	if g := Of(t).ByName[string(name)]; g != nil {
 		return g, errs.OK
@@ -166,47 +149,77 @@ func (gs *Set) Ensure(t *topic.Topic, name []byte, latest bool) (*Group, errs.Co
 	if len(Of(t).ByName) >= limits.GroupsPerTopicMax {
 		return nil, errs.TooManyGroups
 	}
-	gs.replaceUnrouted(t)
-	gs.Store.Incarnations++
-	g := New(t, string(name), gs.Store.Incarnations)
+	gs.Unrouted.replace(t)
+	g := gs.create(t, string(name))
 	if latest {
-		g.lastID, g.next = t.LastID(), t.Next()
+		g.Cursors.MoveTo(t.Next())
+		g.Cursors.SetLastID(t.LastID())
 	}
-	g.dirty = true
-	gs.addNew(t, g)
-	gs.Audit(g).resetLedger()
-	g.recordStart()
-	if gs.Store.Level >= feature.Level2 {
+	gs.addNew(g)
+	g.Audit().resetLedger()
+	g.Losses.recordStart()
+	if g.Rules().NewGroupChangesTopic {
 		gs.Topics.MarkMetadataChanged(t)
 	}
-	gs.Store.DirtyBytes.Add(int64(len(name)) + 64)
 	return g, errs.OK
 }
 
 // CreateForStream creates the group of an XGROUP CREATE command. Its name must be free.
 func (gs *Set) CreateForStream(t *topic.Topic, c *proto.StreamGroup) error {
-	gs.replaceUnrouted(t)
-	gs.Store.Incarnations++
-	g := New(t, c.Group, gs.Store.Incarnations)
-	g.valkey, g.dirty = true, true
-	gs.addNew(t, g)
+	gs.Unrouted.replace(t)
+	g := gs.create(t, c.Group)
+	g.Stream.valkey = true
+	gs.addNew(g)
 	gs.Topics.MarkStreamed(t)
-	gs.Store.DirtyBytes.Add(int64(len(c.Group)) + 64)
-	defer g.recordStart()
-	return gs.SetID(g, c)
+	defer g.Losses.recordStart()
+	return g.Stream.SetID(c)
+}
+
+// Drop deletes a group. It wakes this node's long polls, so that they retry on a new group of the same name.
+func (gs *Set) Drop(g *Group) {
+	g.Polls.wake()
+	g.Polls.waited, g.Deployments.roster.unswept = false, 0
+	list := Of(g.Topic)
+	delete(list.ByName, g.Name)
+	delete(list.ByInc, g.Inc)
+	list.Waiting, gs.rechecked = without(list.Waiting, g), without(gs.rechecked, g)
+	list.settingAside.put(g, false)
+	gs.keyRated.put(g, false)
+	gs.announcing.put(g, false)
+	gs.Parking.set(g, nil)
+	gs.Large.list(g, listing{})
+	g.Cleanup.drop()
+	g.Keys.stop()
+	g.Leases.dropClaims()
+	g.Rates.keys.SetLimit(rate.Limit{})
+	g.Unacked.Close()
+	gs.Topics.MarkMetadataChanged(g.Topic)
+	gs.Topics.ScheduleDrop(g.Topic)
+	gs.All[g.number], gs.free = nil, append(gs.free, g.number)
+	gs.removed = append(gs.removed, [2]uint64{g.Topic.Inc, g.Inc})
+}
+
+// NoteAppended lets a topic's groups note the expiries of the messages that it has just appended, from an offset on,
+// and set some aside.
+func (gs *Set) NoteAppended(t *topic.Topic, from uint64) {
+	if gs.Store.Fork != nil { // the entry that commits a script appends them again
+		return
+	}
+	gs.Parking.noteAppended(t, from)
+	gs.Unrouted.noteAppended(t, from)
+	for _, g := range Of(t).settingAside {
+		g.Deployments.noteAppended(from)
+	}
 }
 
 // SkipEpochs advances every group's epoch past those that lost log entries may have used.
 func (gs *Set) SkipEpochs() {
-	for _, g := range gs.All {
-		if g != nil {
-			g.epoch += store.RecoverySkip
-			g.dirty = true
-		}
+	for g := range gs.each {
+		g.Leases.skipEpochs()
 	}
 }
 
-// FoldNextGroup cleans up expired state in one group per log entry, round-robin, so that idle groups also release memory.
+// FoldNextGroup folds a little of one group for each log entry, in turn, so that idle groups release memory too.
 func (gs *Set) FoldNextGroup() {
 	if len(gs.All) == 0 {
 		return
@@ -215,38 +228,8 @@ func (gs *Set) FoldNextGroup() {
 		gs.foldAt = 0
 	}
 	if g := gs.All[gs.foldAt]; g != nil {
-		g.Fold(gs.Store.Stamp.Cluster, limits.FoldPerCommandMax)
-		gs.Weigh(g)
+		g.Unacked.Fold(g.now(), limits.FoldPerCommandMax)
+		gs.Large.Weigh(g)
 	}
 	gs.foldAt++
-}
-
-// Drop deletes a group. It wakes this node's waiting receives, so that they retry on a new group of the same name.
-func (gs *Set) Drop(g *Group) {
-	gs.wakeWaiters(g)
-	g.hasWaiters = false
-	Of(g.Topic).Waiting = slices.DeleteFunc(Of(g.Topic).Waiting, func(o *Group) bool { return o == g })
-	delete(Of(g.Topic).ByName, g.Name)
-	delete(Of(g.Topic).ByInc, g.Inc)
-	Of(g.Topic).settingAside = slices.DeleteFunc(Of(g.Topic).settingAside, func(o *Group) bool { return o == g })
-	g.roster.unswept = 0
-	gs.dropCleanup(g)
-	g.unkeepAll()
-	g.unkey()
-	g.dropClaims()
-	g.keyRates.SetLimit(rate.Limit{})
-	gs.listKeyRated(g, false)
-	setListed(&gs.announcing, g, false)
-	gs.setParking(g, nil)
-	gs.large.list(g, listing{})
-	gs.Pager.forget(g)
-	gs.Topics.MarkMetadataChanged(g.Topic)
-	gs.touched = slices.DeleteFunc(gs.touched, func(o *Group) bool { return o == g })
-	gs.All[g.number] = nil
-	gs.Limit.Held -= g.Unacked()
-	gs.Limit.leases -= g.inflight
-	g.shard = &shardLimit{}
-	gs.freeGroups = append(gs.freeGroups, g.number)
-	gs.Topics.ScheduleDrop(g.Topic)
-	gs.removedGroups = append(gs.removedGroups, [2]uint64{g.Topic.Inc, g.Inc})
 }

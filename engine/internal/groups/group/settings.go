@@ -6,20 +6,46 @@ import (
 	"reflect"
 	"slices"
 
-	"tercet.dev/tercet/engine/feature"
-	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/storage/block"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/limits"
 )
+
+// OverrideState is a group's replicated state for the settings that push subscriptions impose on it.
+type OverrideState struct {
+	// Layers is nil while the group has no override: its effective settings are then its own.
+	Layers   *proto.SettingsLayers
+	Revision uint64
+	// Merged is set for a group that is older than the rule CountsLosses, into whose own settings a push subscription
+	// wrote. The group's first GroupOverride command separates the two.
+	Merged bool
+}
+
+func (o *OverrideState) append(b []byte) []byte {
+	return proto.AppendLayers(binary.AppendUvarint(codec.AppendBool(b, o.Merged), o.Revision), o.Layers)
+}
+
+func parseOverride(r *proto.Reader) OverrideState {
+	return OverrideState{Merged: r.Bool(), Revision: r.Uvarint(), Layers: r.SettingsLayers()}
+}
+
+// DefaultSettings reports whether resolved settings are all zero. A group's row then omits them.
+func DefaultSettings(s *proto.GroupSettings) bool { return reflect.ValueOf(s).Elem().IsZero() }
+
+// OwnSettings returns the settings that GroupSet gave the group, without the override of its subscriptions.
+func (g *Group) OwnSettings() proto.GroupSettings {
+	if l := g.Override.Layers; l != nil {
+		return l.Own
+	}
+	return g.Settings
+}
 
 // Paused reports whether the group or its topic is paused.
 func (g *Group) Paused() bool { return g.Settings.Paused || g.Topic.Settings.Paused }
 
-// Concurrency returns the stricter of the group's concurrency limit and a receive's; 0 is no limit.
+// Concurrency returns the stricter of the group's concurrency limit and a receive's. 0 is no limit.
 func (g *Group) Concurrency(asked int) int {
 	switch own := g.Settings.MaxConcurrency; {
 	case own == 0:
@@ -40,58 +66,44 @@ func (g *Group) Held(b *block.Block, i uint32) int64 {
 	return max(s.NotBefore, b.PublishedAt(i)+s.InitialDelay.Milliseconds())
 }
 
-// ValidOverride is settings.ValidGroup for an override, which from feature level 5 lists its subscribers.
-func ValidOverride(level uint32, s *proto.GroupSettings) bool {
-	if level < feature.Level5 {
-		return settings.ValidGroup(level, s, "")
-	}
-	if level >= feature.Level6 {
-		s = new(settings.WithRetiring(*s, false))
-	}
-	if r := settings.RosterOf(s); level >= feature.Level7 && r != nil && len(r.Statuses) <= limits.DeploymentsPerGroupMax {
-		s = new(settings.WithRoster(*s, nil))
-	}
-	subscribers, ok := settings.Subscribers(s)
-	invalid := func(s settings.Subscriber) bool { return !settings.ValidGroup(level, &s.Group, "") }
-	return ok && !slices.ContainsFunc(subscribers, invalid) && settings.ValidGroup(level, new(settings.WithSubscribers(*s, nil)), "")
+// DeploymentOrDefault returns deployment, or the group's default deployment if it is empty.
+func (g *Group) DeploymentOrDefault(deployment string) string {
+	return cmp.Or(deployment, g.Settings.Deployment)
 }
 
-// Configure sets a group's own settings and the override from its push subscriptions (nil for none). Both
-// settings must be in the stored form that proto.ResolveSettings returns. With afterSeek, the same command has called Seek, and both
-// share one cleanup.
-func (gs *Set) Configure(g *Group, own, override *proto.GroupSettings, afterSeek bool) (errs.Code, error) {
-	g.assertFolded()
-	if g.CleaningUp() && g.hasSettings(own, override) {
+// Subscribed reports whether the group has a push subscription.
+func (g *Group) Subscribed() bool {
+	return g.Override.Layers != nil && (!g.Deployments.HasRoster() || g.Policies.HasPinned() || g.Policies.unpinned)
+}
+
+// Configure sets the group's own settings, and the override of its push subscriptions or nil. Both must be in the
+// stored form that proto.ResolveSettings returns. With afterSeek, the same command has called Seek, and both share one
+// cleanup.
+func (g *Group) Configure(own, override *proto.GroupSettings, afterSeek bool) (errs.Code, error) {
+	g.Unacked.AssertFolded()
+	if g.Cleanup.Active() && g.hasSettings(own, override) {
 		return errs.OK, nil
 	}
 	if !afterSeek {
-		gs.FinishCleanup(g)
+		g.Cleanup.Finish()
 	}
 	var layers *proto.SettingsLayers
 	s := own
 	if override != nil {
 		layers = &proto.SettingsLayers{Own: *own, Override: *override}
 		s = proto.EffectiveSettings(layers)
-		if !settings.ValidGroup(gs.Store.Level, s, "") {
+		if !settings.ValidGroup(g.set.Store.Level, s, "") {
 			return errs.BadRequest, nil
 		}
 	}
-	if len(s.ExcludeDeployments) > 0 {
-		gs.admitConsumer(g, 0)
-	}
-	for _, dep := range subscribedDeployments(override) {
-		gs.admitConsumer(g, dep)
-	}
-	gs.setStandings(g, layers)
-	if code, err := gs.exclude(g, s); code != errs.OK || err != nil {
-		gs.setStandings(g, g.Override.Layers)
+	if code, err := g.Deployments.configure(s, layers); code != errs.OK || err != nil {
 		return code, err
 	}
-	gs.wakeWaiters(g) // wake the long polls first: they are registered under the group's default deployment, which may change
+	g.Polls.wake() // first, because they are registered under the default deployment, which may change
 	g.Override.Layers = layers
-	gs.set(g, s)
-	gs.listKeyRated(g, g.keyRates.Limit().Enabled())
-	setListed(&gs.announcing, g, g.notices.enabled)
+	g.applySettings(s)
+	g.set.keyRated.put(g, g.Rates.PerKey())
+	g.set.announcing.put(g, g.DeadLetters.announces)
 	return errs.OK, nil
 }
 
@@ -99,71 +111,38 @@ func (gs *Set) Configure(g *Group, own, override *proto.GroupSettings, afterSeek
 func (g *Group) hasSettings(own, override *proto.GroupSettings) bool {
 	current := cmp.Or(g.Override.Layers, &proto.SettingsLayers{Own: g.Settings})
 	wanted := &proto.SettingsLayers{Own: *own, Override: *cmp.Or(override, new(proto.GroupSettings))}
-	return (override == nil) == (g.Override.Layers == nil) && slices.Equal(proto.AppendLayers(nil, current), proto.AppendLayers(nil, wanted))
+	return (override == nil) == (g.Override.Layers == nil) &&
+		slices.Equal(proto.AppendLayers(nil, current), proto.AppendLayers(nil, wanted))
 }
 
-// set replaces the effective settings. s must be in the stored form (proto.ResolveSettings).
-func (gs *Set) set(g *Group, s *proto.GroupSettings) {
-	g.assertFolded()
-	old, policies, now := g.Settings, g.policies, gs.Store.Stamp.Cluster
+// applySettings replaces the effective settings.
+func (g *Group) applySettings(s *proto.GroupSettings) {
+	g.Unacked.AssertFolded()
+	old, policies := g.Settings, g.Policies
 	g.Settings = *s
-	g.indexExcludes()
-	g.rekey(&old)
+	g.Keys.configure(&old)
 	g.derive()
-	gs.updateParking(g, &policies)
-	large := g.CleaningUp() || gs.needsSteps(g, g.pendingCount()-g.inflight)
-	if large && g.policies.stricterThan(&policies) {
-		gs.beginCleanup(g).loweredAt = now
+	g.DeadLetters.updateParking(&policies)
+	g.DeadLetters.applyPolicies(&policies)
+	g.Unacked.RebuildTimers()
+}
+
+// derive recomputes what follows from Settings and Override.
+func (g *Group) derive() {
+	g.Cursors.SetExcluded(g.Settings.ExcludeDeployments)
+	policies, subscribers := policiesOf(&g.Settings, g.Override.Layers)
+	if policies.retiring || g.Policies.retiring {
+		g.Keys.tell(KeyIndex.PrecedenceChanged)
 	}
-	// Rewrite the chunks with expiries processed under the old settings, or a restart would process their old rows under the new ones.
-	// Messages that have reached the new MaxDeliveries are dead-lettered or dropped now, or in a large group by the cleanup.
-	for c := range g.ChunksIn(0, order.Endless) {
-		if !c.Evicted() {
-			c.dirty = true
-			g.foldChunk(c, now)
-		} else if most := g.policies.fewest; !large && most > 0 && c.Summary.deliveries >= most {
-			g.foldEvicted(c, now)
-		}
-	}
-	if !large {
-		g.endExhaustedRetries(now)
-	}
-	g.rebuild()
+	g.Policies = policies
+	g.DeadLetters.announces = settings.DeadLetterTopic(&g.Settings) != ""
+	g.Rates.configure(settings.RateBatch(subscribers))
 }
 
-// DefaultSettings reports whether resolved settings are all zero. A group's row then omits them.
-func DefaultSettings(s *proto.GroupSettings) bool { return reflect.ValueOf(s).Elem().IsZero() }
-
-// OverrideState is a group's replicated state for the settings that push subscriptions impose on it.
-type OverrideState struct {
-	// Layers is nil while the group has no override: its effective settings are then its own.
-	Layers   *proto.SettingsLayers
-	Revision uint64
-	// Merged is set for a group created below feature level 4, where a push subscription wrote its settings into the group's own. The
-	// group's first GroupOverride command separates the two.
-	Merged bool
-}
-
-func (o *OverrideState) append(b []byte) []byte {
-	return proto.AppendLayers(binary.AppendUvarint(codec.AppendBool(b, o.Merged), o.Revision), o.Layers)
-}
-
-func parseOverride(r *proto.Reader) OverrideState {
-	return OverrideState{Merged: r.Bool(), Revision: r.Uvarint(), Layers: r.SettingsLayers()}
-}
-
-// OwnSettings returns the settings that GroupSet gave the group, without the override of its subscriptions.
-func (g *Group) OwnSettings() proto.GroupSettings {
-	if l := g.Override.Layers; l != nil {
-		return l.Own
-	}
-	return g.Settings
-}
-
-// ApplyOverride replaces the settings that push subscriptions impose on a group, and their
-// revision. created is set if the same command has created the group.
-func (gs *Set) ApplyOverride(g *Group, c *proto.GroupOverride, created bool) (errs.Code, error) {
-	gs.Fold(g)
+// ApplyOverride replaces the settings that push subscriptions impose on the group, and their revision. created is set
+// if the same command has created the group.
+func (g *Group) ApplyOverride(c *proto.GroupOverride, created bool) (errs.Code, error) {
+	g.Fold()
 	old := proto.SettingsLayers{Own: g.Settings}
 	if g.Override.Layers != nil {
 		old = *g.Override.Layers
@@ -178,23 +157,23 @@ func (gs *Set) ApplyOverride(g *Group, c *proto.GroupOverride, created bool) (er
 		} else if s.InitialDelay == old.Override.InitialDelay {
 			s.NotBefore = old.Override.NotBefore
 		}
-		override = proto.ResolveSettings(s, gs.Store.Stamp.Cluster)
+		override = proto.ResolveSettings(s, g.now())
 	}
-	first, polled := g.Override == OverrideState{}, g.polled && !g.Subscribed()
-	code, err := gs.Configure(g, &old.Own, override, false)
+	first, polled := g.Override == OverrideState{}, g.Polls.polled && !g.Subscribed()
+	code, err := g.Configure(&old.Own, override, false)
 	if code == errs.OK && err == nil {
-		g.Override.Revision, g.Override.Merged, g.polled = c.Revision, false, polled && !g.Subscribed()
+		g.Override.Revision, g.Override.Merged, g.Polls.polled = c.Revision, false, polled && !g.Subscribed()
 		if first {
-			gs.startPinned(g, override)
+			g.Deployments.startPinned(override)
 		}
 	}
 	return code, err
 }
 
-// Reconfigured ends a command that manages a group. The group gets a new version and is saved by
-// the next checkpoint, and its long polls are rechecked.
-func (gs *Set) Reconfigured(g *Group) {
+// Reconfigured ends a command that manages the group. It gets a new version, is saved by the next checkpoint, and has
+// its long polls rechecked.
+func (g *Group) Reconfigured() {
 	g.RaiseVersion()
 	g.dirty = true
-	gs.RecheckWaiters(g)
+	g.Polls.Recheck()
 }

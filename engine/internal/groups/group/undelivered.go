@@ -1,60 +1,50 @@
 package group
 
 import (
+	"tercet.dev/tercet/engine/internal/groups/life"
 	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/storage/block"
 	"tercet.dev/tercet/engine/internal/storage/store"
 )
 
-// UndeliveredFrom counts the live messages from an offset on, except those that the group has received or
-// parked ahead of its cursors. The message at the offset must be live.
-func (g *Group) UndeliveredFrom(ts *topic.Set, from uint64, now int64) (uint64, error) {
-	return g.undeliveredFrom(ts, from, now, g.Topic.ExpiresOutOfOrder())
+// UndeliveredFrom counts the live messages from an offset on, except those that the group has received or parked ahead
+// of its cursors. The message at the offset must be live.
+func (q Query) UndeliveredFrom(from uint64) (uint64, error) {
+	return q.undeliveredFrom(from, q.g.Topic.ExpiresOutOfOrder())
 }
 
-// UndeliveredAtLeast is UndeliveredFrom, less the dead letters ahead of the cursors that have outlived their
-// messages. It sizes the look-ahead window, which is replicated, so its result must not change.
-func (g *Group) UndeliveredAtLeast(ts *topic.Set, from uint64, now int64) (uint64, error) {
-	return g.undeliveredFrom(ts, from, now, false)
-}
+// UndeliveredAtLeast is UndeliveredFrom, less the dead letters ahead of the cursors that have outlived their messages.
+// It sizes the look-ahead window, which is replicated, so its result must not change.
+func (q Query) UndeliveredAtLeast(from uint64) (uint64, error) { return q.undeliveredFrom(from, false) }
 
-// undeliveredFrom takes an entry's expiry for its message's, unless checkRetained is set.
-func (g *Group) undeliveredFrom(ts *topic.Set, from uint64, now int64, checkRetained bool) (uint64, error) {
-	t := g.Topic
-	n, err := ts.LiveFrom(t, from, now)
-	if err != nil || g.ahead == 0 {
+// undeliveredFrom takes the expiry in the unacknowledged set for the message's own, unless checkRetained is set.
+func (q Query) undeliveredFrom(from uint64, checkRetained bool) (uint64, error) {
+	g, t := q.g, q.g.Topic
+	n, err := g.set.Topics.LiveFrom(t, from, q.now)
+	if err != nil || g.Unacked.Ahead() == 0 {
 		return n, err
 	}
-	ahead, live := uint64(0), liveCursor{topics: ts, topic: t, now: now, at: from}
-	for c := range g.ChunksIn(from, t.Next()) {
-		check := checkRetained && g.keepsIn(c)
-		if check && live.seek(c.Base) >= g.EndOf(c) {
+	ahead, live := uint64(0), liveCursor{topics: g.set.Topics, topic: t, now: q.now, at: from}
+	for c := range g.Unacked.ChunksIn(from, t.Next()) {
+		check := checkRetained && c.MayRetain()
+		if check && live.seek(c.Base()) >= c.End() {
 			continue
 		}
-		if !check && c.Evicted() && c.Base >= from && c.Summary.Current(now) && t.MarksIn(c.Base, g.EndOf(c)) == 0 {
-			if k, ok := g.AheadIn(c); ok {
+		if !check && c.Base() >= from && c.Summarized(q.now) && t.MarksIn(c.Base(), c.End()) == 0 {
+			if k, ok := c.Ahead(); ok {
 				ahead += uint64(k)
 				continue
 			}
 		}
-		g.EachIn(c, from, t.Next(), func(off uint64, l *Lease) {
-			if l.expiry > now && !t.Removed(off) && !g.Passed(off, l.dep) && (!check || !l.retained || live.seek(off) == off) {
+		c.EachIn(from, t.Next(), func(off uint64, m *life.Message) {
+			if m.Expiry() > q.now && !t.Removed(off) && !g.Cursors.Passed(off, m.Dep()) &&
+				(!check || !m.Retained() || live.seek(off) == off) {
 				ahead++
 			}
 		})
 	}
 	return n - min(ahead, n), nil
-}
-
-// keepsIn reports whether a chunk may have an entry that outlives its message.
-func (g *Group) keepsIn(c *Chunk) bool {
-	for word := c.Base >> topic.WordShift; word<<topic.WordShift < g.EndOf(c); word++ {
-		if g.Retained[word] != 0 {
-			return true
-		}
-	}
-	return false
 }
 
 // A liveCursor moves forward over a topic's live messages, and reads each block at most once.

@@ -38,7 +38,7 @@ func (c *candidate) rank(g *group.Group) group.Rank {
 	if c.due != 0 {
 		return group.Rank{At: c.due.Int(), Off: c.message.offset()}
 	}
-	return freshRank(g.DeliverableFrom(c.appended), c.message)
+	return freshRank(g.Keys.DeliverableFrom(c.appended), c.message)
 }
 
 // candidateSet finds the first candidate of any scope, whichever deployments the group excludes.
@@ -126,13 +126,13 @@ func (s *candidateSet) deployments(g *group.Group, scope uint64, visit func(dep 
 	switch {
 	case s.all.Len() == 0:
 	case !s.mixed():
-		if scope == s.dep || scope == 0 && !g.Excluded(s.dep) {
+		if scope == s.dep || scope == 0 && !g.Cursors.Excluded(s.dep) {
 			visit(s.dep)
 		}
 	case scope != 0:
 		visit(scope)
 	default:
-		for at, dep, ok := s.firsts.First(); ok && (g.Excluded(dep) || visit(dep)); {
+		for at, dep, ok := s.firsts.First(); ok && (g.Cursors.Excluded(dep) || visit(dep)); {
 			at, dep, ok = s.firsts.After(at)
 		}
 	}

@@ -12,7 +12,7 @@ const floorEvery = 4
 
 // raiseFloor drops what lies before the group's first live message.
 func (x *Index) raiseFloor() {
-	from := max(x.g.NearestCursor(), x.backlog.floor.offset())
+	from := max(x.g.Cursors.Nearest(), x.backlog.floor.offset())
 	b, i, err := x.gs.Topics.FirstLive(x.g.Topic, x.hint, from, x.gs.Store.Stamp.Cluster, false)
 	store.MustRead(err)
 	live := x.g.Topic.Next()

@@ -177,7 +177,7 @@ func (x *Index) insert(s *segment, a *batch) {
 	a.roles = resized(a.roles, len(a.entries))
 	clear(a.roles)
 	mixed := x.backlog.mixed()
-	merges := x.queues.Len() < len(firsts) && !mixed && !x.g.Settings.Fair && !x.g.HasKeyRate() // cheaper than a search for each key
+	merges := x.queues.Len() < len(firsts) && !mixed && !x.g.Settings.Fair && !x.g.Rates.PerKey() // cheaper than a search for each key
 	var active uint64
 	for _, p := range firsts {
 		a.roles[p.position] = leader
@@ -187,7 +187,7 @@ func (x *Index) insert(s *segment, a *batch) {
 		if merges && p.key != active && p.key != x.current.key {
 			a.roles[p.position] = inactiveLeader
 		}
-		if mixed && x.g.Orders(p.key) && x.backlog.hasSibling(p.queueID) {
+		if mixed && x.g.Keys.Orders(p.key) && x.backlog.hasSibling(p.queueID) {
 			a.roles[p.position] = spanningLeader
 		}
 	}
@@ -214,7 +214,7 @@ func (x *Index) offer(e *entry, role role) bool {
 		}
 		return true
 	}
-	if r := freshRank(x.g.DeliverableFrom(e.appended), e.message); role != spanningLeader && x.delay(e.key, r) == r {
+	if r := freshRank(x.g.Keys.DeliverableFrom(e.appended), e.message); role != spanningLeader && x.delay(e.key, r) == r {
 		return false
 	}
 	x.open(e.key)

@@ -4,6 +4,8 @@ import (
 	"math"
 
 	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/internal/groups/life"
+	"tercet.dev/tercet/engine/internal/groups/unacked"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/storage/block"
 	"tercet.dev/tercet/engine/internal/storage/spill"
@@ -93,7 +95,7 @@ type keyExpiry struct {
 // indexOf processes a group's expired leases and returns its updated message key index. The caller holds the write lock. It invalidates
 // every *Lease.
 func indexOf(gs *group.Set, g *group.Group) *Index {
-	g.Fold(gs.Store.Stamp.Cluster, group.FoldAll)
+	g.Unacked.Fold(gs.Store.Stamp.Cluster, unacked.FoldAll)
 	x := attach(gs, g)
 	x.update(nil)
 	return x
@@ -101,13 +103,13 @@ func indexOf(gs *group.Set, g *group.Group) *Index {
 
 // attach returns a group's index, which may be out of date.
 func attach(gs *group.Set, g *group.Group) *Index {
-	if g.KeyIndex() == nil {
+	if g.Keys.Index() == nil {
 		x := &Index{gs: gs, g: g}
 		x.reset()
 		x.stale = true
-		g.UseKeyIndex(x)
+		g.Keys.UseIndex(x)
 	}
-	return g.KeyIndex().(*Index)
+	return g.Keys.Index().(*Index)
 }
 
 // update processes the group's changes since the last call, and reports whether the budget was enough for all. Group.Fold must have run.
@@ -117,7 +119,7 @@ func (x *Index) update(b *budget) bool {
 	}
 	for {
 		if off, ok := x.changed.pop(); ok {
-			x.reconcile(off, x.g.Find(off))
+			x.reconcile(off, x.g.Unacked.Find(off))
 		} else if key, ok := x.keys.pop(); ok {
 			x.touch(key)
 		} else if base, ok := x.chunks.pop(); ok {
@@ -203,16 +205,16 @@ func (x *Index) rebuild() {
 	g, floor := x.g, x.backlog.floor
 	x.reset()
 	x.backlog.floor = floor
-	x.enqueue(max(g.NearestCursor(), floor.offset()), g.LookAheadEnd(), math.MaxInt, math.MaxInt)
+	x.enqueue(max(g.Cursors.Nearest(), floor.offset()), g.Keys.LookAheadEnd(), math.MaxInt, math.MaxInt)
 	x.scanEnd = g.Topic.Next()
 }
 
 // scanChunk treats the pending messages of the next chunk as changed.
 func (x *Index) scanChunk() {
-	for c := range x.g.ChunksIn(x.unscanned, x.scanEnd) {
+	for c := range x.g.Unacked.ChunksIn(x.unscanned, x.scanEnd) {
 		if c.MayPend(x.gs.Store.Stamp.Cluster) {
-			x.unscanned = x.g.EndOf(c)
-			x.g.EachIn(c, 0, order.Endless, func(off uint64, l *group.Lease) {
+			x.unscanned = c.End()
+			c.Each(func(off uint64, l *life.Message) {
 				if l.Kind().Pending() {
 					x.LeaseChanged(off)
 				}
@@ -227,13 +229,13 @@ func (x *Index) undelivered(b *block.Block, i uint32) bool {
 	if !x.g.Undelivered(b, i, x.gs.Store.Stamp.Cluster) {
 		return false
 	}
-	reached := x.g.Reaches(b, i)
+	reached := x.g.Cursors.Reaches(b, i)
 	x.unreached = x.unreached || !reached
 	return reached
 }
 
 // reconcile makes the key index agree with the unacknowledged message at an offset. l is nil if there is none.
-func (x *Index) reconcile(off uint64, l *group.Lease) {
+func (x *Index) reconcile(off uint64, l *life.Message) {
 	var p pendingEntry
 	var known bool
 	if off < x.pendingEnd {
@@ -255,7 +257,7 @@ func (x *Index) reconcile(off uint64, l *group.Lease) {
 		x.count(off, p, 1)
 		return
 	}
-	if known && (l != nil || x.g.Passed(off, p.dep)) || off >= x.g.LookAheadEnd() {
+	if known && (l != nil || x.g.Cursors.Passed(off, p.dep)) || off >= x.g.Keys.LookAheadEnd() {
 		return
 	}
 	b := x.liveBlock(off)
@@ -344,7 +346,7 @@ func (x *Index) reconcileTrimmed() {
 		return
 	}
 	x.untrimmed = off + 1
-	x.reconcile(off, x.g.Find(off))
+	x.reconcile(off, x.g.Unacked.Find(off))
 }
 
 // BuildIndexes builds the key indexes of a loaded shard, so that the first receive after a start is not slow.
@@ -353,6 +355,6 @@ func BuildIndexes(gs *group.Set) {
 		if g.Keyed() {
 			indexOf(gs, g).first(0)
 		}
-		gs.Weigh(g)
+		gs.Large.Weigh(g)
 	}
 }

@@ -30,7 +30,7 @@ func run(t *testing.T, s proto.GroupSettings, keys string, test func(*fixture)) 
 			f.gs = group.NewSet(f.Topics, func(string) bool { return false })
 			f.gs.Reset()
 			f.g, _ = f.gs.Ensure(f.Topic, []byte("g"), false)
-			_, err := f.gs.Configure(f.g, &s, nil, false)
+			_, err := f.g.Configure(&s, nil, false)
 			f.Must(err)
 			test(f)
 		})
@@ -41,10 +41,10 @@ func run(t *testing.T, s proto.GroupSettings, keys string, test func(*fixture)) 
 func (f *fixture) receive() (offs []uint64) {
 	for {
 		if f.rebuild {
-			f.g.DropIndexes()
+			f.g.Keys.DropIndexes()
 		}
 		v := &proto.ReceiveView{Max: 1, Visibility: 60_000}
-		ds, err := Receive(f.gs, f.g, v, nil, 1, &proto.ReplyBudget{Left: proto.AnswerBytes}, new(f.gs.SkipBudgetOf(f.g)))
+		ds, err := Receive(f.gs, f.g, v, nil, 1, &proto.ReplyBudget{Left: proto.AnswerBytes}, new(f.g.SkipBudget()))
 		f.Must(err)
 		if len(ds) == 0 {
 			return offs
@@ -53,12 +53,12 @@ func (f *fixture) receive() (offs []uint64) {
 	}
 }
 
-func (f *fixture) acknowledge(off uint64) { f.g.Acknowledge(off, f.g.Find(off)) }
+func (f *fixture) acknowledge(off uint64) { f.g.Leases.Acknowledge(off, f.g.Unacked.Find(off)) }
 
 func TestOrderedKeyWaitsForItsEarlierMessage(t *testing.T) {
 	run(t, proto.GroupSettings{Ordered: true}, "aabb", func(f *fixture) {
 		f.Want("at first", f.receive(), "[0 2]")
-		f.gs.FailDelivery(f.g, 0, f.g.Find(0), f.Now()+1000, nil)
+		f.g.Leases.Fail(0, f.g.Unacked.Find(0), f.Now()+1000, nil)
 		f.acknowledge(2)
 		f.Want("while a waits for its retry", f.receive(), "[3]")
 		f.Advance(time.Second)
@@ -86,7 +86,7 @@ func TestDeletingALeasedMessageUnblocksItsKey(t *testing.T) {
 	run(t, proto.GroupSettings{Ordered: true}, "aa", func(f *fixture) {
 		f.Want("at first", f.receive(), "[0]")
 		b, i := f.At(0)
-		f.gs.Deleting(f.Topic, b, i)
+		group.Deleting(f.Topic, b, i)
 		f.Must(f.gs.RemoveEntry(f.Topic, b, i))
 		f.Want("after the deletion", f.receive(), "[1]")
 	})

@@ -3,7 +3,6 @@ package keyed
 import (
 	"time"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/groups/group"
 	"tercet.dev/tercet/engine/internal/storage/spill"
 	"tercet.dev/tercet/engine/proto"
@@ -36,8 +35,8 @@ type lead struct {
 }
 
 // prepares reports whether a group's receives wait for its index.
-func prepares(gs *group.Set, g *group.Group) bool {
-	return g.Large() && g.Keyed() && gs.Store.Level >= feature.Level8
+func prepares(g *group.Group) bool {
+	return g.Large() && g.Keyed() && g.Rules().WorksInSteps
 }
 
 func (x *Index) leadOf(scope uint64) *lead {
@@ -71,7 +70,7 @@ func (x *Index) length(l *lead) int {
 func (x *Index) advance(scope uint64, keys int) bool {
 	now := x.gs.Store.Stamp.Cluster
 	b := x.budgetOf(spill.Work{Visits: int64(max(x.backlog.size/4, stepVisits)), Reads: prepareReads, Waited: prepareWait})
-	done := x.g.Fold(now, stepEvents) < stepEvents && x.update(&b)
+	done := x.g.Unacked.Fold(now, stepEvents) < stepEvents && x.update(&b)
 	l := x.leadOf(scope)
 	if done && scope != byID {
 		skipped := x.skipped
@@ -113,7 +112,7 @@ func (x *Index) extend(l *lead, n int, b *budget) bool {
 
 // findsFirst tries for one step to find a scope's next message, and reports whether Index.first is now quick.
 func findsFirst(gs *group.Set, g *group.Group, scope uint64) bool {
-	if !prepares(gs, g) {
+	if !prepares(g) {
 		return true
 	}
 	x := attach(gs, g)
@@ -131,7 +130,7 @@ func scopeOf(g *group.Group, c *proto.Prepare) uint64 {
 // or the applied state is outdated, it returns the command to propose instead.
 func Reserve(gs *group.Set, receive proto.Prepare, outdated bool) *proto.Prepare {
 	g, _ := gs.Find(receive.Topic, receive.Group)
-	if g == nil || !prepares(gs, g) || g.CleaningUp() {
+	if g == nil || !prepares(g) || g.Cleanup.Active() {
 		return nil
 	}
 	x, scope, wanted := attach(gs, g), scopeOf(g, &receive), int(receive.Keys)

@@ -65,7 +65,7 @@ func (r *reader) rankUpcoming(dep uint64, limit int) {
 func Peek(gs *group.Set, g *group.Group, dep uint64, limit int, now int64, pause Pause) ([]proto.Delivery, []uint64, error) {
 	r := newReader(gs, g, now, pause)
 	r.rankUpcoming(dep, limit+1)
-	if r.err != nil || g.Paused() || !gs.HasRoomAt(g, r.now) {
+	if r.err != nil || g.Paused() || !g.Leases.HasRoomAt(r.now) {
 		return nil, nil, r.err
 	}
 	messages, sizes := r.peek(dep, limit, r.now)
@@ -81,16 +81,16 @@ func (x *Index) peek(dep uint64, limit int, now int64) (messages []proto.Deliver
 		shown[b.Key(i).ID()]++
 	}
 	retry := func(off uint64) {
-		if l := g.Find(off); len(messages) < limit && l.Expiry() > now && !g.Topic.Removed(off) {
+		if l := g.Unacked.Find(off); len(messages) < limit && l.Expiry() > now && !g.Topic.Removed(off) {
 			b := x.pendingBlock(off)
-			if i := uint32(off - b.Base); g.NextKeyToken(b.Key(i).ID()) <= now {
-				add(b, i, gs.RedeliveryIn(b, i, g, l))
+			if i := uint32(off - b.Base); g.Rates.NextKeyToken(b.Key(i).ID()) <= now {
+				add(b, i, g.Leases.DeliveryIn(b, i, l))
 			}
 		}
 	}
-	spare := func(key uint64) int { return min(x.spare(key), g.KeyTokens(key, now)) }
-	for _, t := range g.DueRetries(dep, limit, now) {
-		if g.Find(t.Off).Running() {
+	spare := func(key uint64) int { return min(x.spare(key), g.Rates.KeyTokens(key, now)) }
+	for _, t := range g.At(now).DueRetries(dep, limit) {
+		if g.Unacked.Find(t.Off).Running() {
 			retry(t.Off)
 		}
 	}
@@ -106,7 +106,7 @@ func (x *Index) peek(dep uint64, limit int, now int64) (messages []proto.Deliver
 			if len(messages) == limit || q.head == none || shown[q.key] >= spare(q.key) {
 				return true
 			}
-			if b, i := x.queuedBlock(q.head); b != nil && b.Expiry(i) > now && g.DeliverableFrom(b.Cluster) <= now {
+			if b, i := x.queuedBlock(q.head); b != nil && b.Expiry(i) > now && g.Keys.DeliverableFrom(b.Cluster) <= now {
 				add(b, i, gs.DeliveryAt(g.Topic, g, b, i))
 			}
 			q.head = x.backlog.after(q.queueID, q.head)
@@ -166,16 +166,16 @@ func (x *Index) rankLastCandidates(scope uint64) bool {
 
 // newestOf returns a queue's last undelivered message that could be received now, unless it precedes that of other.
 func (x *Index) newestOf(q *keyQueue, other *proto.Delivery, now int64) (*block.Block, uint32) {
-	if q.retry && x.g.Orders(q.key) || x.g.NextKeyToken(q.key) > now {
+	if q.retry && x.g.Keys.Orders(q.key) || x.g.Rates.NextKeyToken(q.key) > now {
 		return nil, 0
 	}
 	m := q.head
-	if !x.g.Orders(q.key) {
+	if !x.g.Keys.Orders(q.key) {
 		m = x.backlog.before(q.queueID, none)
 	}
 	// Search backwards, because the newest messages may already have been received by ID.
 	for n := 0; n <= group.SkipsMax && m != none && (other == nil || m.offset() > other.Receipt.Offset); n++ {
-		if b, i := x.queuedBlock(m); b != nil && x.g.DeliverableFrom(b.Cluster) <= now {
+		if b, i := x.queuedBlock(m); b != nil && x.g.Keys.DeliverableFrom(b.Cluster) <= now {
 			return b, i
 		}
 		m = x.backlog.before(q.queueID, m)
@@ -186,11 +186,11 @@ func (x *Index) newestOf(q *keyQueue, other *proto.Delivery, now int64) (*block.
 // NextToken returns the time from which the key rate allows the group's next message, or 0 if it has not delayed that message. It reads
 // the index as of its last update, so the read lock is enough.
 func NextToken(g *group.Group) int64 {
-	if g.KeyIndex() == nil {
+	if g.Keys.Index() == nil {
 		return 0
 	}
-	if r, _, ok := g.KeyIndex().(*Index).ranks.First(); ok && r.scope == 0 {
-		return g.NextKeyToken(r.key)
+	if r, _, ok := g.Keys.Index().(*Index).ranks.First(); ok && r.scope == 0 {
+		return g.Rates.NextKeyToken(r.key)
 	}
 	return 0
 }

@@ -150,7 +150,7 @@ func (x *Index) firstRetry(q *keyQueue) group.Rank {
 	if q.waiting == 0 {
 		return group.NoMessage
 	}
-	if !x.g.Orders(q.key) {
+	if !x.g.Keys.Orders(q.key) {
 		id, _, _ := x.dueRetries.Ceiling(dueRetry{queueID: q.queueID})
 		return group.Rank{At: id.due.Int(), Off: id.off}
 	}
@@ -189,7 +189,7 @@ func (x *Index) queuedBlock(m queuedMessage) (*block.Block, uint32) {
 // spare loads a key, and returns how many more leases the group allows for it.
 func (x *Index) spare(key uint64) int {
 	x.load(key)
-	n := x.g.KeyLimit(key)
+	n := x.g.Keys.Limit(key)
 	for i := range x.current.queues {
 		n -= int(x.current.queues[i].leases)
 	}

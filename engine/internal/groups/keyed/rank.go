@@ -41,7 +41,7 @@ func (x *Index) refresh() {
 	}
 	open := x.spare(key) > 0
 	var only *keyQueue
-	if open && len(queues) > 1 && x.g.Orders(key) {
+	if open && len(queues) > 1 && x.g.Keys.Orders(key) {
 		only = x.oldest(queues)
 	}
 	for i := range queues {
@@ -51,9 +51,9 @@ func (x *Index) refresh() {
 		switch {
 		case !open || only != nil && q != only:
 			next = group.NoMessage
-		case !q.retry || !x.g.Orders(key):
+		case !q.retry || !x.g.Keys.Orders(key):
 			if b, _ := x.firstQueued(q); b != nil {
-				if fresh := freshRank(x.g.DeliverableFrom(b.Cluster), q.head); fresh.Before(next) {
+				if fresh := freshRank(x.g.Keys.DeliverableFrom(b.Cluster), q.head); fresh.Before(next) {
 					next, q.retry = fresh, false
 				}
 			}
@@ -68,8 +68,8 @@ func (x *Index) refresh() {
 // delay moves a rank behind the key's turn, and to when its rate allows a delivery. The key breaks ties: the offset must not, because it
 // may belong to a message that has expired and is still queued on some replicas.
 func (x *Index) delay(key uint64, r group.Rank) group.Rank {
-	r = x.g.AfterTurn(key, r)
-	if at := x.g.NextKeyToken(key); at > 0 && at >= r.At {
+	r = x.g.Keys.AfterTurn(key, r)
+	if at := x.g.Rates.NextKeyToken(key); at > 0 && at >= r.At {
 		r.At, r.Turn = at, key
 	}
 	return r
@@ -82,7 +82,7 @@ func (x *Index) oldest(queues []keyQueue) (only *keyQueue) {
 	for n := range queues {
 		x.notePrecedence(queues[n].dep)
 		position := x.firstRetry(&queues[n]).Off
-		if position != order.Endless && x.g.Stranded(queues[n].dep) {
+		if position != order.Endless && x.g.Deployments.Stranded(queues[n].dep) {
 			position += x.g.Topic.Next()
 		}
 		if position < lowest {
@@ -100,7 +100,7 @@ func (x *Index) oldest(queues []keyQueue) (only *keyQueue) {
 			continue
 		}
 		position := b.Base + uint64(i)
-		if x.g.Yields(q.dep) {
+		if x.g.Deployments.Yields(q.dep) {
 			position += 2 * x.g.Topic.Next()
 		}
 		if position < lowest {
@@ -126,7 +126,7 @@ func (x *Index) setRank(q *keyQueue, next group.Rank) {
 			x.ranks.Add(rankIn(scope, next, q.queueID))
 		}
 	}
-	if !x.g.Excluded(q.dep) {
+	if !x.g.Cursors.Excluded(q.dep) {
 		move(0)
 	}
 	if q.dep != 0 {
@@ -237,7 +237,7 @@ func (x *Index) confirm(r rankID) *keyQueue {
 // catchUp spends one step on updating the index and, for NextToken, on finding the group's next message.
 func (x *Index) catchUp() {
 	b := x.oneStep()
-	for final := !x.update(&b) || !x.g.HasKeyRate(); !final && b.spend(); {
+	for final := !x.update(&b) || !x.g.Rates.PerKey(); !final && b.spend(); {
 		_, _, final = x.tryRankAfter(rankID{})
 	}
 }
@@ -253,14 +253,14 @@ func (x *Index) nextAt(dep uint64) int64 {
 // takeTurn moves a message key to the back of the round-robin order after a delivery.
 func (x *Index) takeTurn(key uint64) {
 	for off, ok := x.changed.pop(); ok; off, ok = x.changed.pop() {
-		x.reconcile(off, x.g.Find(off))
+		x.reconcile(off, x.g.Unacked.Find(off))
 	}
 	queues, more := x.open(key).queues, false
 	for i := 0; i < len(queues) && !more; i++ {
 		b, _ := x.firstQueued(&queues[i])
 		more = b != nil || queues[i].waiting > 0
 	}
-	if x.gs.TakeTurn(x.g, key, more) {
+	if x.g.Keys.TakeTurn(key, more) {
 		x.Reorder()
 	}
 }

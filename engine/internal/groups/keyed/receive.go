@@ -3,7 +3,6 @@ package keyed
 import (
 	"slices"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/groups/backlog"
 	"tercet.dev/tercet/engine/internal/groups/group"
 	"tercet.dev/tercet/engine/internal/messages/topic"
@@ -17,46 +16,46 @@ import (
 // indexed. It first uses a quick count that includes expired and removed messages. If that leaves no room and exact is set, it counts only
 // live messages, which scans the unacknowledged set.
 func lookAheadRoom(ts *topic.Set, g *group.Group, exact bool) int {
-	from := min(g.FurthestCursor(), g.LookAheadEnd())
-	most := ts.Store.Config.LookAhead - (g.Unacked() - g.AckedAhead())
-	room := most - max(int(g.LookAheadEnd()-from)-g.Ahead(), 0)
+	from := min(g.Cursors.Furthest(), g.Keys.LookAheadEnd())
+	most := ts.Store.Config.LookAhead - (g.Unacked.Held() - g.Unacked.Finished())
+	room := most - max(int(g.Keys.LookAheadEnd()-from)-g.Unacked.Ahead(), 0)
 	if room > 0 || !exact {
 		return room
 	}
 	undelivered := func(from uint64) (n uint64) {
 		b, i, err := ts.FirstLive(g.Topic, nil, from, ts.Store.Stamp.Cluster, false)
 		if b != nil {
-			n, err = g.UndeliveredAtLeast(ts, b.Base+uint64(i), ts.Store.Stamp.Cluster)
+			n, err = g.At(ts.Store.Stamp.Cluster).UndeliveredAtLeast(b.Base + uint64(i))
 		}
 		store.MustRead(err)
 		return n
 	}
-	all, beyond := undelivered(from), undelivered(g.LookAheadEnd())
+	all, beyond := undelivered(from), undelivered(g.Keys.LookAheadEnd())
 	return most - int(all-min(beyond, all))
 }
 
 // LookAhead moves the end of a group's look-ahead window towards the end of the log, and returns its message key index, which may still have
 // changes to process. Only Apply may call it.
 func LookAhead(gs *group.Set, g *group.Group, exact bool) *Index {
-	gs.Fold(g)
+	g.Fold()
 	x := attach(gs, g)
 	x.updateRules()
-	if gs.MayLookAhead(g) {
+	if g.Keys.MayLookAhead() {
 		if room := lookAheadRoom(gs.Topics, g, exact); room > 0 {
 			work := lookAheadWork(gs.Store)
-			gs.ExtendLookAhead(g, func(from, to uint64) (uint64, bool) { return x.enqueue(from, to, room, work) })
+			g.Keys.LookAhead(func(from, to uint64) (uint64, bool) { return x.enqueue(from, to, room, work) })
 		}
 	}
-	if !g.CleaningUp() {
+	if !g.Cleanup.Active() {
 		x.catchUp()
 	}
-	gs.Weigh(g)
+	gs.Large.Weigh(g)
 	return x
 }
 
-// lookAheadWork bounds the work of one LookAhead: from feature level 8, between 2,500 and 100,000 messages.
+// lookAheadWork bounds the work of one LookAhead: where work is in steps, between 2,500 and 100,000 messages.
 func lookAheadWork(st *store.Store) int {
-	if st.Level < feature.Level8 {
+	if !st.Rules().WorksInSteps {
 		return 16 * st.ScanLimit()
 	}
 	return max(st.ScanLimit(), 2*blockWork)
@@ -65,12 +64,12 @@ func lookAheadWork(st *store.Store) int {
 // NoticePublish lets a topic's groups set aside and index its new messages, which begin at offset from, while their block is in memory.
 // It also has the long polls of all its groups rechecked.
 func NoticePublish(gs *group.Set, t *topic.Topic, from uint64) {
-	gs.NoticeAppended(t, from)
+	gs.NoteAppended(t, from)
 	for _, g := range group.Of(t).Keyed {
 		LookAhead(gs, g, false)
 	}
 	for _, g := range group.Of(t).Waiting {
-		gs.RecheckWaiters(g)
+		g.Polls.Recheck()
 	}
 }
 
@@ -82,10 +81,10 @@ func Receive(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Del
 		indexOf(gs, g) // all changes at once is cheaper than a step of them and then the rest
 	}
 	x := LookAhead(gs, g, false)
-	if g.LookAheadEnd() < g.Topic.Next() && x.nextAt(dep) > now && lookAheadRoom(gs.Topics, g, false) <= 0 {
+	if g.Keys.LookAheadEnd() < g.Topic.Next() && x.nextAt(dep) > now && lookAheadRoom(gs.Topics, g, false) <= 0 {
 		LookAhead(gs, g, true)
 	}
-	for oneLast := false; len(ds) < room && skips.Removed > 0 && gs.HasRoom(g); {
+	for oneLast := false; len(ds) < room && skips.Removed > 0 && g.Leases.HasRoom(); {
 		q := x.first(dep)
 		if q == nil || q.next.At > now {
 			break
@@ -98,26 +97,26 @@ func Receive(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Del
 				break
 			}
 			x.pop(q)
-			ds = gs.DeliverNew(ds, g, b, i, v.Visibility)
-		} else if l := g.Find(off); g.Topic.Removed(off) {
-			g.RemoveAsLost(off, l, proto.LostRemoved)
+			ds = g.Leases.DeliverNew(ds, b, i, v.Visibility)
+		} else if l := g.Unacked.Find(off); g.Topic.Removed(off) {
+			g.Leases.Remove(off, l, proto.LostRemoved)
 			skips.Removed--
 			continue
 		} else {
 			var granted bool
-			ds, granted = gs.DeliverAgain(ds, g, v, x.pendingBlock(off), off, l, bytes, &oneLast)
+			ds, granted = g.Leases.DeliverAgain(ds, v, x.pendingBlock(off), off, l, bytes, &oneLast)
 			if !granted {
 				break
 			}
 		}
 		if len(ds) > before { // a coalesced message is no delivery
-			gs.TakeKeyToken(g, key)
+			g.Rates.TakeKey(key)
 		}
 		if g.Settings.Fair {
 			x.takeTurn(key)
 		}
 	}
-	if g.HasKeyRate() {
+	if g.Rates.PerKey() {
 		x.catchUp()
 	}
 	if x.backlog.straddled() {
@@ -130,7 +129,7 @@ func Receive(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Del
 func Pass(gs *group.Set, g *group.Group) error {
 	now := gs.Store.Stamp.Cluster
 	for left := gs.Store.ScanLimit(); left > 0; gs.Pager.Trim() {
-		b, from, err := g.AtCursor(gs.Topics, now)
+		b, from, err := g.AtCursor(now)
 		if err != nil {
 			return err
 		}
@@ -140,10 +139,10 @@ func Pass(gs *group.Set, g *group.Group) error {
 		i := from
 		for ; i < b.Count; i++ {
 			off := b.Base + uint64(i)
-			if l := g.Find(off); l != nil && l.Consumer() != 0 || l == nil && proto.Less(g.LastID(), b.StreamOf(i)) || g.Topic.Removed(off) {
+			if l := g.Unacked.Find(off); l != nil && l.Consumer() != 0 || l == nil && proto.Less(g.Cursors.LastID(), b.StreamOf(i)) || g.Topic.Removed(off) {
 				break
 			}
-			g.Skip(b, i, now)
+			g.Losses.Skip(b, i, now)
 		}
 		if i == from {
 			break
@@ -151,10 +150,10 @@ func Pass(gs *group.Set, g *group.Group) error {
 		g.AdvanceIn(b, i)
 		left -= int(i - from)
 	}
-	if len(g.Parts) == 0 {
+	if len(g.Cursors.Deployments()) == 0 {
 		return nil
 	}
-	return backlog.SkipDeliveredByID(gs, g, 0, now)
+	return backlog.SkipDeliveredByID(g, 0, now)
 }
 
 // Admits reports whether a group's per-key order and limits let it lease a message that is asked for by ID. It invalidates every *Lease.
@@ -164,7 +163,7 @@ func Admits(gs *group.Set, g *group.Group, b *block.Block, i uint32) bool {
 	if x.spare(key) <= 0 {
 		return false
 	}
-	if !g.Orders(key) {
+	if !g.Keys.Orders(key) {
 		return true
 	}
 	k := x.open(key)
@@ -179,25 +178,25 @@ func Deliverable(gs *group.Set, g *group.Group, dep uint64, now int64) bool {
 		return true
 	}
 	x := indexOf(gs, g)
-	if g.NextRoom() <= now {
+	if g.Unacked.NextRoom() <= now {
 		return true
 	}
-	return gs.HasRoom(g) && (x.nextAt(dep) <= now || x.nextExpiry() <= now || g.LookAheadEnd() < g.Topic.Next() && lookAheadRoom(gs.Topics, g, true) > 0)
+	return g.Leases.HasRoom() && (x.nextAt(dep) <= now || x.nextExpiry() <= now || g.Keys.LookAheadEnd() < g.Topic.Next() && lookAheadRoom(gs.Topics, g, true) > 0)
 }
 
 // Next returns the first time after now at which a keyed group's message becomes due for a waiting long poll, or order.Never.
 // If one step cannot tell, that is the next millisecond.
 func Next(gs *group.Set, g *group.Group, now int64) int64 {
-	if len(g.Waits) == 0 && prepares(gs, g) {
+	if len(g.Polls.Waits) == 0 && prepares(g) {
 		return order.Never
 	}
-	for _, d := range g.AwaitedDeployments() {
+	for _, d := range g.Polls.Deployments() {
 		if found := findsFirst(gs, g, proto.Deployment(d)); !found {
 			return now + 1
 		}
 	}
 	x, at := indexOf(gs, g), int64(order.Never)
-	for _, d := range g.AwaitedDeployments() {
+	for _, d := range g.Polls.Deployments() {
 		if next := x.nextAt(proto.Deployment(d)); next > now {
 			at = min(at, next)
 		}

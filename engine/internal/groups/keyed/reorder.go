@@ -111,7 +111,7 @@ type precedence struct{ stranded, yields bool }
 const precedencesMax = 256
 
 func precedenceOf(g *group.Group, dep uint64) precedence {
-	return precedence{g.Stranded(dep), g.Yields(dep)}
+	return precedence{g.Deployments.Stranded(dep), g.Deployments.Yields(dep)}
 }
 
 // notePrecedence records that a rank depends on the precedence of a deployment.

@@ -76,14 +76,14 @@ func newReader(gs *group.Set, g *group.Group, now int64, pause Pause) *reader {
 func (r *reader) beginStep() bool {
 	stamp := r.gs.Store.Stamp.Cluster
 	r.budget, r.now = r.oneStep(), max(r.now, stamp)
-	return r.g.Fold(stamp, stepEvents) < stepEvents && r.update(&r.budget)
+	return r.g.Unacked.Fold(stamp, stepEvents) < stepEvents && r.update(&r.budget)
 }
 
 func (r *reader) nextStep() {
 	r.steps++
 	for ready := false; !ready; {
 		r.err = r.pause()
-		if r.err == nil && r.g.KeyIndex() != r.Index {
+		if r.err == nil && r.g.Keys.Index() != r.Index {
 			r.err = ErrReplaced
 		}
 		ready = r.err != nil || r.beginStep()

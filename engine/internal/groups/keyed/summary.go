@@ -50,7 +50,7 @@ func Summarize(gs *group.Set, g *group.Group, limit int, now int64, pause Pause)
 		}
 	}
 	found := s.findPending(listed)
-	a.Total, a.Partial = max(total, uint64(len(listed))), stop != noKey || !found || g.LookAheadEnd() < g.Topic.Next()
+	a.Total, a.Partial = max(total, uint64(len(listed))), stop != noKey || !found || g.Keys.LookAheadEnd() < g.Topic.Next()
 	for i := 0; i < len(listed) && s.proceed(); i++ {
 		if d, ok := s.describe(&listed[i], s.now); ok {
 			a.Keys, a.Messages = append(a.Keys, listed[i].GroupKey), append(a.Messages, d)
@@ -63,7 +63,7 @@ func Summarize(gs *group.Set, g *group.Group, limit int, now int64, pause Pause)
 // Their share of the indexed messages is the Good-Turing estimate of the chance that a further message has a new key.
 func (s *survey) unindexedKeys(singles float64) uint64 {
 	t := s.g.Topic
-	from := max(s.g.LookAheadEnd(), s.g.NearestCursor(), t.First())
+	from := max(s.g.Keys.LookAheadEnd(), s.g.Cursors.Nearest(), t.First())
 	if singles == 0 || from >= t.Next() {
 		return 0
 	}
@@ -121,9 +121,9 @@ func (x *Index) describe(k *keyTally, now int64) (d proto.Delivery, ok bool) {
 	}
 	gs, g := x.gs, x.g
 	if k.pending != order.Endless {
-		b, l := x.pendingBlock(k.pending), g.Find(k.pending)
-		d, ok = gs.RedeliveryIn(b, uint32(k.pending-b.Base), g, l), true
-		k.Count, k.Error = l.Count(), g.RecordedError(k.pending, l)
+		b, l := x.pendingBlock(k.pending), g.Unacked.Find(k.pending)
+		d, ok = g.Leases.DeliveryIn(b, uint32(k.pending-b.Base), l), true
+		k.Count, k.Error = l.Count(), g.Unacked.RecordedError(k.pending, l)
 		if !l.Running() && l.Due() != order.Never {
 			k.NextAt = gs.Store.WallAt(l.Due())
 		}
@@ -133,7 +133,7 @@ func (x *Index) describe(k *keyTally, now int64) (d proto.Delivery, ok bool) {
 			d, ok = gs.DeliveryAt(g.Topic, g, b, i), true
 		}
 	}
-	if at := g.NextKeyToken(k.key); at > now && k.Ready+k.Waiting > 0 {
+	if at := g.Rates.NextKeyToken(k.key); at > now && k.Ready+k.Waiting > 0 {
 		k.NextAt = max(k.NextAt, gs.Store.WallAt(at))
 	}
 	k.ID, k.PublishedAt = d.ID, d.PublishedAt

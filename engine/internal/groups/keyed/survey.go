@@ -106,7 +106,7 @@ func (s *survey) countPending(k *keyTally) {
 	for i := range s.current.queues {
 		q := &s.current.queues[i]
 		k.Inflight, k.Waiting = k.Inflight+uint64(q.leases), k.Waiting+uint64(q.waiting)
-		if q.waiting+q.redeliveries > 0 && s.g.Orders(k.key) {
+		if q.waiting+q.redeliveries > 0 && s.g.Keys.Orders(k.key) {
 			k.State = proto.KeyFailing
 		}
 	}
@@ -115,7 +115,7 @@ func (s *survey) countPending(k *keyTally) {
 // consider keeps a key if it is among the busiest or the most blocked.
 func (s *survey) consider(k *keyTally) {
 	k.pending = order.Endless
-	limited := k.Inflight >= uint64(s.g.KeyLimit(k.key)) || s.g.NextKeyToken(k.key) > s.now
+	limited := k.Inflight >= uint64(s.g.Keys.Limit(k.key)) || s.g.Rates.NextKeyToken(k.key) > s.now
 	if k.State != proto.KeyFailing && k.Ready+k.Waiting > 0 && limited {
 		k.State = proto.KeyLimited
 	}

@@ -3,10 +3,10 @@ package waiter
 import (
 	"math"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/groups/backlog"
 	"tercet.dev/tercet/engine/internal/groups/group"
 	"tercet.dev/tercet/engine/internal/groups/keyed"
+	"tercet.dev/tercet/engine/internal/groups/life"
 	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/storage/block"
@@ -51,7 +51,7 @@ func canWait(gs *group.Set, r *proto.Receive, topic string, now proto.Stamp) (bo
 	}
 	g := group.Of(t).ByName[r.Group]
 	if proto.ProbeOf(r).Consumer != "" {
-		c := g.Consumers[proto.ProbeOf(r).Consumer]
+		c := g.Consumers.Named(proto.ProbeOf(r).Consumer)
 		if c == nil || g.Keyed() && proto.ProbeOf(r).Claim == nil {
 			return false, nil // do not wait: the consumer does not exist, so Apply must create it or return an error
 		}
@@ -59,38 +59,38 @@ func canWait(gs *group.Set, r *proto.Receive, topic string, now proto.Stamp) (bo
 			return false, nil // do not wait: Apply must refresh the consumer's last-seen time
 		}
 	}
-	if g.SetsAside(0) && (proto.ProbeOf(r).Consumer != "" || g.SetsAside(proto.Deployment(g.DeploymentOrDefault(r.Deployment)))) {
+	if g.Deployments.SetsAside(0) && (proto.ProbeOf(r).Consumer != "" || g.Deployments.SetsAside(proto.Deployment(g.DeploymentOrDefault(r.Deployment)))) {
 		return false, nil // do not wait: Apply may restore messages
 	}
-	if gs.Busy(g) {
+	if g.Busy() {
 		return false, nil // do not wait: the leader holds the receive back
 	}
-	held := g.Tracked()
-	if gs.Store.Level >= feature.Level3 {
-		held = g.Inflight()
+	held := g.Unacked.Len()
+	if g.Rules().LimitsOnlyLeases {
+		held = g.Unacked.Inflight()
 	}
-	if proto.ProbeOf(r).Claim == nil && !r.Park && held >= gs.UnackedLimit(g) {
+	if proto.ProbeOf(r).Claim == nil && !r.Park && held >= g.Leases.Limit() {
 		return false, nil // do not wait: the group is at its limit of unacknowledged messages, and Apply returns that error
 	}
 	at := max(now.Cluster, gs.Store.Stamp.Cluster)
 	if proto.ProbeOf(r).Claim != nil {
-		return claimsNothing(gs, g, proto.ProbeOf(r).Claim, at), nil
+		return claimsNothing(g, proto.ProbeOf(r).Claim, at), nil
 	}
-	throttled := g.NextToken() > at
+	throttled := g.Rates.NextToken() > at
 	if proto.ProbeOf(r).Consumer != "" { // XREADGROUP ignores the group's deployment and concurrency limit
 		if throttled {
 			return true, nil
 		}
 		ok, err := readable(gs, g, at, false)
-		if ok || err != nil || gs.HasRoom(g) || g.Paused() {
+		if ok || err != nil || g.Leases.HasRoom() || g.Paused() {
 			return !ok && err == nil, err
 		}
-		b, _, err := backlog.FirstUndelivered(gs.Topics, g, g.Next(), at, false)
+		b, _, err := backlog.FirstUndelivered(gs.Topics, g, g.Cursors.Next(), at, false)
 		// The group is at its limit of unacknowledged messages. Wait without a log entry only if there is no new message. Otherwise the
 		// read must be applied, so that its result records the limit as the reason for waiting.
 		return b == nil, err
 	}
-	if most := g.Concurrency(r.MaxConcurrency); most <= 0 || g.LiveLeases(at) < most {
+	if most := g.Concurrency(r.MaxConcurrency); most <= 0 || g.Unacked.LiveLeases(at) < most {
 		if throttled {
 			return true, nil
 		}
@@ -106,11 +106,11 @@ func canWait(gs *group.Set, r *proto.Receive, topic string, now proto.Stamp) (bo
 
 // claimsNothing reports whether an XAUTOCLAIM would scan to the end of the pending list without finding an entry to claim or a deleted one
 // to drop.
-func claimsNothing(gs *group.Set, g *group.Group, c *proto.StreamAutoClaim, now int64) bool {
+func claimsNothing(g *group.Group, c *proto.StreamAutoClaim, now int64) bool {
 	_, scan := proto.AutoClaimBounds(c)
 	nothing := true
-	g.EachFrom(c.Start, nil, now, func(off uint64, l *group.Lease) bool {
-		nothing = scan > 0 && !g.Topic.Removed(off) && !gs.Claimable(l, c.MinIdle, now)
+	g.Stream.Pending(now).Scan(c.Start, nil, 0).Each(func(off uint64, l *life.Message) bool {
+		nothing = scan > 0 && !g.Topic.Removed(off) && !g.Stream.Claimable(l, c.MinIdle, now)
 		scan--
 		return nothing
 	})
@@ -130,39 +130,39 @@ func NextDue(gs *group.Set, topic, groupName string) (cluster int64, ok bool) {
 		gs.Store.Fail(err)
 		return 0, false
 	}
-	g.ExpectWakeUp(at)
+	g.Polls.ExpectWakeUp(at)
 	return at, at != order.Never
 }
 
 // Add records that long polls on this node wait for the group and deployment.
 func Add(gs *group.Set, g *group.Group, deployment string) {
-	gs.AddWaiter(g, deployment)
+	g.Polls.Add(deployment)
 	if gs.Store.Applying {
-		gs.RecheckWaiters(g)
+		g.Polls.Recheck()
 	} else {
 		at, err := nextEvent(gs, g, gs.Store.Stamp.Cluster, false)
 		if err != nil {
 			gs.Store.Fail(err)
 			return
 		}
-		gs.RecheckWaitersAt(g, at)
+		g.Polls.RecheckAt(at)
 	}
 }
 
 // nextEvent returns the next time at which a lease, retry or expiry of the group is due, or a message held back by a delay becomes
 // deliverable.
 func nextEvent(gs *group.Set, g *group.Group, now int64, apply bool) (int64, error) {
-	if gs.Busy(g) {
+	if g.Busy() {
 		return now + 1, nil
 	}
-	gs.Fold(g)
+	g.Fold()
 	at, err := nextTimer(gs, g, now, apply)
-	token := g.NextToken()
+	token := g.Rates.NextToken()
 	if err != nil || token <= now {
 		return at, err
 	}
 	// Nothing is delivered before the next token, and the token alone is no reason to wake: the leader would poll an empty group.
-	for _, d := range g.AwaitedDeployments() {
+	for _, d := range g.Polls.Deployments() {
 		if ok, err := awaitedReady(gs, g, d, now, apply); ok || err != nil {
 			return token, err
 		}
@@ -180,8 +180,8 @@ func awaitedReady(gs *group.Set, g *group.Group, deployment string, now int64, a
 
 // nextTimer is nextEvent without regard to the group's rate.
 func nextTimer(gs *group.Set, g *group.Group, now int64, apply bool) (int64, error) {
-	at := g.NextEvent()
-	if gs.Limit.Full && g.Counted() >= gs.Limit.Allowance {
+	at := g.Unacked.NextEvent()
+	if gs.Limit.Full && g.Leases.Counted() >= gs.Limit.Allowance {
 		at = min(at, now+group.FullRecheckInterval)
 	}
 	if g.Keyed() {
@@ -198,15 +198,15 @@ func nextTimer(gs *group.Set, g *group.Group, now int64, apply bool) (int64, err
 		}
 		return err
 	}
-	if err := held(backlog.FirstUndelivered(gs.Topics, g, g.Next(), now, apply)); err != nil {
+	if err := held(backlog.FirstUndelivered(gs.Topics, g, g.Cursors.Next(), now, apply)); err != nil {
 		return 0, err
 	}
-	if g.Behind() > 0 {
+	if g.Cursors.Behind() > 0 {
 		if err := held(backlog.FirstSkipped(gs, g, 0, now)); err != nil {
 			return 0, err
 		}
 	}
-	for _, d := range order.SortedKeys(g.Waits) {
+	for _, d := range order.SortedKeys(g.Polls.Waits) {
 		if d == "" {
 			continue
 		}
@@ -224,17 +224,17 @@ func ReportDeliverable(gs *group.Set) error {
 	}
 	now := gs.Store.Stamp.Cluster
 	for _, g := range gs.GroupsToRecheck() {
-		if !g.HasWaiters() {
+		if !g.Polls.Any() {
 			continue
 		}
-		if gs.Busy(g) {
-			gs.ReportDue(g, now+1)
+		if g.Busy() {
+			g.Polls.ReportDue(now + 1)
 			continue
 		}
-		g.Fold(now, math.MaxInt)
-		gs.PruneWaits(g)
-		for _, d := range g.AwaitedDeployments() {
-			if g.NextToken() > now {
+		g.Unacked.Fold(now, math.MaxInt)
+		g.Polls.Prune()
+		for _, d := range g.Polls.Deployments() {
+			if g.Rates.NextToken() > now {
 				break
 			}
 			ok, err := awaitedReady(gs, g, d, now, true)
@@ -242,14 +242,14 @@ func ReportDeliverable(gs *group.Set) error {
 				return err
 			}
 			if ok {
-				gs.Store.Effects.Deliverable = g.AppendRefs(gs.Store.Effects.Deliverable, d)
+				gs.Store.Effects.Deliverable = g.Polls.AppendRefs(gs.Store.Effects.Deliverable, d)
 			}
 		}
 		at, err := nextEvent(gs, g, now, true)
 		if err != nil {
 			return err
 		}
-		gs.ReportDue(g, at)
+		g.Polls.ReportDue(at)
 	}
 	return nil
 }
@@ -263,16 +263,16 @@ func deliverable(gs *group.Set, g *group.Group, deployed string, now int64, appl
 	if g.Keyed() {
 		return keyed.Deliverable(gs, g, proto.Deployment(deployed), now), nil
 	}
-	if gs.HasRoom(g) {
+	if g.Leases.HasRoom() {
 		var b *block.Block
 		var i uint32
 		var err error
 		if deployed == "" {
-			if g.Behind() > 0 {
+			if g.Cursors.Behind() > 0 {
 				b, i, err = backlog.FirstSkipped(gs, g, 0, now)
 			}
 			if b == nil && err == nil {
-				b, i, err = backlog.FirstUndelivered(gs.Topics, g, g.Next(), now, apply)
+				b, i, err = backlog.FirstUndelivered(gs.Topics, g, g.Cursors.Next(), now, apply)
 			}
 		} else {
 			b, i, err = backlog.FirstUndeliveredOf(gs, g, proto.Deployment(deployed), order.Endless, now)
@@ -284,15 +284,15 @@ func deliverable(gs *group.Set, g *group.Group, deployed string, now int64, appl
 			return true, nil
 		}
 	}
-	if !gs.HasRoomForRetry(g) {
-		return g.NextRoom() <= now, nil
+	if !g.Leases.HasRoomForRetry() {
+		return g.Unacked.NextRoom() <= now, nil
 	}
 	if deployed != "" {
-		_, l := g.RetryOf(proto.Deployment(deployed))
-		return l != nil || g.NextEvent() <= now, nil
+		_, l := g.Unacked.RetryOf(proto.Deployment(deployed))
+		return l != nil || g.Unacked.NextEvent() <= now, nil
 	}
-	_, l := g.Retry()
-	return l != nil || g.NextEvent() <= now, nil
+	_, l := g.Unacked.Retry()
+	return l != nil || g.Unacked.NextEvent() <= now, nil
 }
 
 // readable reports whether XREADGROUP would return a message. It checks for redeliveries first, because the search for a new message would
@@ -309,11 +309,11 @@ func readable(gs *group.Set, g *group.Group, now int64, apply bool) (bool, error
 func hasRedelivery(ts *topic.Set, g *group.Group, now int64, apply bool) (bool, error) {
 	// Return false while a formerly excluded deployment has undelivered messages behind the cursor (Group.Behind). XREADGROUP delivers
 	// those first, and they may not be due yet.
-	if g.Ahead() == 0 || g.Behind() > 0 || g.Paused() || g.Keyed() {
+	if g.Unacked.Ahead() == 0 || g.Cursors.Behind() > 0 || g.Paused() || g.Keyed() {
 		return false, nil
 	}
-	b, i, err := backlog.FirstUnread(ts, g, g.Next(), now, true, apply)
+	b, i, err := backlog.FirstUnread(ts, g, g.Cursors.Next(), now, true, apply)
 	// Return true if the message found is pending, or if the scan stopped at its limit, so that a read continues the scan. Return false for
 	// a message that was never delivered: it is no redelivery, and the messages after it must wait for it.
-	return b != nil && (g.Skips(b, i) > 0 || g.Find(b.Base+uint64(i)) != nil), err
+	return b != nil && (g.Cursors.Skips(b, i) > 0 || g.Unacked.Find(b.Base+uint64(i)) != nil), err
 }

@@ -112,10 +112,10 @@ func TestImpossibleChangesAreRefused(t *testing.T) {
 func TestMessageThatExpiresWhileDelayedIsLostWithoutPark(t *testing.T) {
 	f := newFixture(t, 1, 2)
 	g, _ := f.dq.Groups.Ensure(f.Topic, []byte("g"), false)
-	f.dq.Groups.Fold(g)
-	_, _ = f.dq.Groups.Configure(g, &proto.GroupSettings{Park: settings.Off}, nil, false)
+	g.Fold()
+	_, _ = g.Configure(&proto.GroupSettings{Park: settings.Off}, nil, false)
 	f.Want("due", f.after(time.Minute), "[]")
-	lost, _ := f.dq.Groups.Audit(g).Lost()
+	lost, _ := g.At(f.Now()).Lost()
 	f.Want("lost", proto.LossCounts(&lost)[proto.LostExpired], 2)
 	f.Want("still delayed", f.Topic.Delayed(), 0)
 }

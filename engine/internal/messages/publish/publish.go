@@ -247,7 +247,7 @@ func (pb *Publisher) applyTopicLimits(t *topic.Topic) (errs.Code, error) {
 		}
 		if held > s.DepthMax && s.DropAcknowledged && pb.Store.Level >= feature.Level6 && pb.Documents.DropsUnderLease(t.Name) {
 			// Messages that were kept only for a group that another cell might have do not count.
-			if needed, ok := pb.Groups.NeededBound(t); ok {
+			if needed, ok := group.NeededBound(t); ok {
 				held = min(held, t.Delayed()+uint64(len(pb.Records))+needed)
 			}
 		}
