@@ -34,7 +34,7 @@ const (
 	CreatesGroup
 	CreatesConsumer
 
-	// CountsExpired and FinishesCleanup say what group.Set.Enter does before the command. They decide replicated state.
+	// CountsExpired and FinishesCleanup say what group.Group.Enter does before the command. They decide replicated state.
 	CountsExpired
 	FinishesCleanup
 

@@ -25,7 +25,7 @@ var Commands = map[proto.Kind]applier{
 	proto.CmdStreamNack:      onGroup[*proto.StreamNack]{apply: applyNack}.applier(),
 }
 
-// onGroup dispatches a command on one existing group, which apply gets after group.Set.Enter.
+// onGroup dispatches a command on one existing group, which apply gets after Group.Enter.
 type onGroup[C proto.Command] struct {
 	apply func(*shard.Shard, *group.Group, C, *proto.Result) error
 	// tooNew, if set, reports whether a release at that feature level cannot decode the command.

@@ -79,7 +79,7 @@ func sampleBacklog(ts *topic.Set, g *group.Group, from, to uint64, now int64) (c
 	return count * (to - from) / n, first, nil
 }
 
-// ScanUnreadOf is group.Set.UnreadOf for a query that goes from block to block. It tries the next block before it searches the store.
+// ScanUnreadOf is group.Deployments.Unread for a query that goes from block to block. It tries the next block before it searches the store.
 func ScanUnreadOf(gs *group.Set, g *group.Group, dep, off uint64, now int64) (*block.Block, uint32, proto.StreamID, error) {
 	if from, to, after := g.Cursors.Unread(dep, off); gs.Topics.AtHand(g.Topic, from) {
 		b, err := gs.Topics.BlockFor(g.Topic, from)

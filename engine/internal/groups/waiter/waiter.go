@@ -307,7 +307,7 @@ func readable(gs *group.Set, g *group.Group, now int64, apply bool) (bool, error
 // hasRedelivery reports whether XREADGROUP would redeliver a pending entry that lies ahead of the group's cursor, as happens after XGROUP SETID
 // to an earlier ID.
 func hasRedelivery(ts *topic.Set, g *group.Group, now int64, apply bool) (bool, error) {
-	// Return false while a formerly excluded deployment has undelivered messages behind the cursor (Group.Behind). XREADGROUP delivers
+	// Return false while a formerly excluded deployment has undelivered messages behind the cursor (cursor.Set.Behind). XREADGROUP delivers
 	// those first, and they may not be due yet.
 	if g.Unacked.Ahead() == 0 || g.Cursors.Behind() > 0 || g.Paused() || g.Keyed() {
 		return false, nil
