@@ -14,7 +14,7 @@ RUN CGO_ENABLED=0 GOOS=$TARGETOS GOARCH=$TARGETARCH go build -trimpath -ldflags 
 RUN mkdir /out/empty
 
 # In place of Valkey's image, from which it keeps the shell, the client and the user ID.
-FROM valkey/valkey:9.1 AS valkey
+FROM valkey/valkey:9.2 AS valkey
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /out/tercet /usr/local/bin/tercet
 COPY deploy/docker/entrypoint.sh /usr/local/bin/docker-entrypoint.sh
