@@ -39,7 +39,8 @@ func (d *dataset) populateLevel10(s *session) {
 	s.publish(x("$fatal"), "kills its worker")
 	for range 2 {
 		ds, a := s.http.Receive(s.t.Context(), harness.Receive{Topic: x("$fatal"), Group: "g", Visibility: 30 * time.Second})
-		if s.ok("receive", a); len(ds) != 1 {
+		s.ok("receive", a)
+		if len(ds) != 1 {
 			s.t.Fatalf("%d messages after an expired lease", len(ds))
 		}
 		s.call("POST /v1/clock/advance", `{"seconds":31,"waitSeconds":0}`)
