@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
 )
 
@@ -21,6 +22,7 @@ type backlogBench struct {
 
 func newBacklogBench(b *testing.B) *backlogBench {
 	x := &backlogBench{b: b, testLog: benchEngine(b)}
+	x.applyEntry(entryOf(x.now, []proto.Command{&proto.Init{ClusterID: "c", Level: feature.Max}}))
 	entry := publishEntry(x.now, 10_000, 16, 100)
 	for range benchBacklog / 10_000 {
 		x.applyEntry(entry)
@@ -92,6 +94,7 @@ func BenchmarkIdleGroups(b *testing.B) {
 	const topics, groups = 100, 100
 	for b.Loop() {
 		l := benchEngine(b)
+		l.apply(&proto.Init{ClusterID: "c", Level: feature.Max})
 		before := liveHeap()
 		for i := range topics {
 			var create []proto.Command

@@ -24,7 +24,7 @@ var (
 	transitions = []string{"life/events.go", "cursor/move.go", "consumer/change.go", "unacked/change.go"}
 	// plainValues are their types that are arguments or results, not state.
 	plainValues = []string{"topic.Message", "topic.GoneBlocks", "group.Rank", "group.SkipBudget",
-		"life.Coder", "life.Lease", "life.Parking", "unacked.Copy"}
+		"life.Coder", "life.Lease", "life.Parking", "life.Extras"}
 	// lockers are the packages and functions that may take Store.Mu. DESIGN.md gives the reasons.
 	lockers = []string{"engine", "checkpoint", "speculation", "scrub", "topic.LoadAll", "store.flushAndEvict", "stream.listEntries", "stream.pause",
 		"keyspace.Cache", "store.resizePaged"}

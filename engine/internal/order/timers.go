@@ -32,24 +32,17 @@ func (h *Timers) Push(t Timer) {
 func (h *Timers) Pop() {
 	s := *h
 	n := len(s) - 1
-	s[0] = s[n]
-	s = s[:n]
-	i := 0
-	for {
-		c := 2*i + 1
-		if c >= n {
-			break
-		}
+	last, i := s[n], 0
+	for c := 1; c < n; c = 2*i + 1 {
 		if c+1 < n && s[c+1].Before(s[c]) {
 			c++
 		}
-		if !s[c].Before(s[i]) {
+		if !s[c].Before(last) {
 			break
 		}
-		s[i], s[c] = s[c], s[i]
-		i = c
+		s[i], i = s[c], c
 	}
-	*h = s
+	s[i], *h = last, s[:n]
 }
 
 // PushUnlessNever adds a timer unless its time is Never.

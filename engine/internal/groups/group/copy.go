@@ -133,14 +133,13 @@ func (p *CopyPlan) messagesOf(g *Group) (copies []unacked.Copy) {
 		if !there || !copied || p.Items[to].Block == nil && !v.Pending() {
 			return
 		}
-		c := unacked.Copy{Off: uint64(to), LastError: g.Unacked.RecordedError(off, &v), FirstError: g.Unacked.FirstError(off, &v)}
+		texts := life.Extras{LastError: g.Unacked.RecordedError(off, &v), FirstError: g.Unacked.FirstError(off, &v)}
 		expiry := v.Expiry()
 		if it := &p.Items[to]; it.Block != nil && !v.Retained() && it.Expiry != order.Never {
 			expiry = now + (it.Expiry-now+999)/1000*1000 // rounded up to seconds, like the copied record's retention
 		}
-		v.Duplicate(uint16(c.Off%g.Unacked.ChunkSize()), expiry)
-		c.Message = v
-		copies = append(copies, c)
+		v.Duplicate(uint16(uint64(to)%g.Unacked.ChunkSize()), expiry)
+		copies = append(copies, unacked.Copy{Off: uint64(to), Message: v, Extras: texts})
 	})
 	return copies
 }

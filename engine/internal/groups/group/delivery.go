@@ -9,27 +9,28 @@ import (
 )
 
 // DeliveryAt describes message i of b, without a lease. If g is not nil, the receipt names that group.
-func (gs *Set) DeliveryAt(t *topic.Topic, g *Group, b *block.Block, i uint32) proto.Delivery {
-	st := gs.Store
-	d := proto.Delivery{ID: b.ID(st.Config.Shard, i), Stream: b.StreamOf(i),
-		PublishedAt: b.PublishedWall(i), ExpiresAt: b.WallExpiry(&st.State, i),
-		Receipt: proto.Receipt{Shard: st.Config.Shard, Topic: t.Inc, Offset: b.Base + uint64(i)}}
+func (gs *Set) DeliveryAt(t *topic.Topic, g *Group, b *block.Block, i uint32) (d proto.Delivery) {
+	gs.describe(&d, t, b, i)
 	if g != nil {
 		d.Receipt.Group = g.Inc
 	}
 	return d
 }
 
-func (l *Leases) describeLease(d *proto.Delivery, m *life.Message) {
-	d.Receipt.Epoch, d.Count, d.LeaseUntil = m.Epoch(), m.Count(), l.g.set.Store.Stamp.Wall+m.Deadline()-m.DeliveredAt()
+// describe fills in a zero Delivery, which is too large to copy for each message.
+func (gs *Set) describe(d *proto.Delivery, t *topic.Topic, b *block.Block, i uint32) {
+	st := gs.Store
+	d.ID, d.Stream = b.ID(st.Config.Shard, i), b.StreamOf(i)
+	d.PublishedAt, d.ExpiresAt = b.PublishedWall(i), b.WallExpiry(&st.State, i)
+	d.Receipt.Shard, d.Receipt.Topic, d.Receipt.Offset = st.Config.Shard, t.Inc, b.Base+uint64(i)
 }
 
-// DeliveryIn describes the last delivery of an unacknowledged message, which is message i of b.
-func (l *Leases) DeliveryIn(b *block.Block, i uint32, m *life.Message) proto.Delivery {
+// describe is Set.describe with the last delivery of m.
+func (l *Leases) describe(d *proto.Delivery, b *block.Block, i uint32, m *life.Message) {
 	g := l.g
-	d := g.set.DeliveryAt(g.Topic, g, b, i)
-	l.describeLease(&d, m)
-	d.Handoffs = m.Handoffs()
+	g.set.describe(d, g.Topic, b, i)
+	d.Receipt.Group, d.Receipt.Epoch, d.Count, d.Handoffs = g.Inc, m.Epoch(), m.Count(), m.Handoffs()
+	d.LeaseUntil = g.set.Store.Stamp.Wall + m.Deadline() - m.DeliveredAt()
 	d.Alone = m.ExpiredLeases() == life.ExpiredLeasesMax || m.ExpiredLeases() > 0 && g.DeadLetters.Exhausted(m)
 	if m.Redriven() == life.Restarted {
 		d.Attempt = m.Attempts()
@@ -37,7 +38,19 @@ func (l *Leases) DeliveryIn(b *block.Block, i uint32, m *life.Message) proto.Del
 	if m.Retained() && m.Expiry() != order.Never {
 		d.ExpiresAt = g.set.Store.WallAt(m.Expiry())
 	}
+}
+
+// DeliveryIn describes the last delivery of an unacknowledged message, which is message i of b.
+func (l *Leases) DeliveryIn(b *block.Block, i uint32, m *life.Message) (d proto.Delivery) {
+	l.describe(&d, b, i, m)
 	return d
+}
+
+// appendDelivery appends the result of DeliveryIn.
+func (l *Leases) appendDelivery(ds []proto.Delivery, b *block.Block, i uint32, m *life.Message) []proto.Delivery {
+	ds = append(ds, proto.Delivery{})
+	l.describe(&ds[len(ds)-1], b, i, m)
+	return ds
 }
 
 // Delivery is DeliveryIn that reads the message's block, or its copy as a dead letter.

@@ -21,7 +21,7 @@ type Keys struct {
 	g *Group
 	// lookAheadEnd bounds the index's size and the work of one command.
 	lookAheadEnd uint64
-	turns        turns
+	turns        *turns // nil unless the group is or was fair
 	// index is a cache: it is not replicated, and is nil until it is needed.
 	index KeyIndex
 }
@@ -136,7 +136,7 @@ func (k *Keys) configure(old *proto.GroupSettings) {
 	g, s := k.g, &k.g.Settings
 	switch {
 	case s.Ordered != old.Ordered, s.InitialDelay != old.InitialDelay, s.NotBefore != old.NotBefore,
-		!s.Fair && k.turns.of.Len() > 0, !slices.Equal(s.ExcludeDeployments, old.ExcludeDeployments):
+		!s.Fair && k.turns.len() > 0, !slices.Equal(s.ExcludeDeployments, old.ExcludeDeployments):
 		k.tell(KeyIndex.Reorder)
 	case s.KeyConcurrency != old.KeyConcurrency && !s.Ordered:
 		k.tell(KeyIndex.KeyLimitChanged)

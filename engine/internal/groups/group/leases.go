@@ -85,9 +85,7 @@ func (l *Leases) DeliverNew(ds []proto.Delivery, b *block.Block, i uint32, visib
 	if m == nil {
 		return ds
 	}
-	ds = append(ds, l.g.set.DeliveryAt(l.g.Topic, l.g, b, i))
-	l.describeLease(&ds[len(ds)-1], m)
-	return ds
+	return l.appendDelivery(ds, b, i, m)
 }
 
 // DeliverAgain is Start for a retry, which it adds to ds. It reports false, and does nothing, if the response cannot
@@ -110,7 +108,7 @@ func (l *Leases) DeliverAgain(ds []proto.Delivery, v *proto.ReceiveView, b *bloc
 		*oneLast = true
 		return slices.Insert(ds, 0, l.DeliveryIn(b, i, m)), true
 	}
-	return append(ds, l.DeliveryIn(b, i, m)), true
+	return l.appendDelivery(ds, b, i, m), true
 }
 
 // FinishReceive counts the deliveries of one receive against the group's rate, and records their consumer and ages.

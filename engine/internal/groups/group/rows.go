@@ -53,7 +53,7 @@ func (g *Group) appendRowWith(b []byte, lost proto.Lost, offsets ledger.Losses) 
 		b = g.Rates.append(settings.AppendGroup(b, &g.Settings))
 	}
 	if g.Keyed() {
-		b = binary.LittleEndian.AppendUint64(binary.AppendUvarint(b, g.Keys.lookAheadEnd), g.Keys.turns.sum)
+		b = binary.LittleEndian.AppendUint64(binary.AppendUvarint(b, g.Keys.lookAheadEnd), g.Keys.turns.checksum())
 	}
 	if f&rowDeployments != 0 {
 		b = g.Cursors.AppendDeployments(b)
@@ -225,7 +225,7 @@ func (gs *Set) Load() error {
 // LoadTurns reads the turns of the fair groups.
 func (gs *Set) LoadTurns() error {
 	return gs.loadRows(store.RowTurn, "turn", func(g *Group, key uint64, row []byte) error {
-		return g.Keys.turns.load(key, row)
+		return g.Keys.ensureTurns().load(key, row)
 	})
 }
 

@@ -101,7 +101,6 @@ func (gs *Set) add(g *Group) {
 		t.Attach(&List{ByName: make(map[string]*Group), ByInc: make(map[uint64]*Group)})
 	}
 	Of(t).ByName[g.Name], Of(t).ByInc[g.Inc] = g, g
-	g.Keys.turns.of.Pool, g.Keys.turns.unsaved.Pool = gs.Store.Spill, gs.Store.Spill
 	g.Rates.keys.UsePool(gs.Store.Spill)
 	g.Keys.configure(&proto.GroupSettings{})
 	g.Deployments.list()

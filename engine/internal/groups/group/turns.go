@@ -28,7 +28,7 @@ func (t Turn) hash(key uint64) uint64 {
 }
 
 // turns holds a fair group's turns by message key, and is replicated. A key has one only if more of its messages were
-// waiting at its last delivery.
+// waiting at its last delivery. Nil stands for none.
 type turns struct {
 	of spill.Tree[uint64, Turn]
 	// sum is a checksum of all turns. It is in the group's row, so that the state hash covers them.
@@ -36,6 +36,28 @@ type turns struct {
 	// unsaved holds the keys whose rows are out of date. cleared is set if all stored rows must be deleted.
 	unsaved spill.Set[uint64]
 	cleared bool
+}
+
+func (k *Keys) ensureTurns() *turns {
+	if k.turns == nil {
+		k.turns = new(turns)
+		k.turns.of.Pool, k.turns.unsaved.Pool = k.g.set.Store.Spill, k.g.set.Store.Spill
+	}
+	return k.turns
+}
+
+func (s *turns) len() int {
+	if s == nil {
+		return 0
+	}
+	return s.of.Len()
+}
+
+func (s *turns) checksum() uint64 {
+	if s == nil {
+		return 0
+	}
+	return s.sum
 }
 
 // set replaces the turn of a key, and reports whether it has changed. The zero turn deletes it.
@@ -54,6 +76,9 @@ func (s *turns) set(key uint64, t Turn) bool {
 }
 
 func (s *turns) clear() {
+	if s == nil {
+		return
+	}
 	s.sum, s.cleared = 0, s.cleared || s.of.Len()+s.unsaved.Len() > 0
 	s.of.Clear()
 	s.unsaved.Clear()
@@ -61,6 +86,9 @@ func (s *turns) clear() {
 
 // save adds the changed turns to a checkpoint.
 func (s *turns) save(st *store.Store, batch lsm.Batch, topic, group uint64) {
+	if s == nil {
+		return
+	}
 	if s.cleared {
 		deleteRows(st, batch, store.RowTurn, topic, group)
 	}
@@ -87,6 +115,9 @@ func (s *turns) load(key uint64, row []byte) error {
 // AfterTurn returns rank r, moved back if need be so that the message comes after everything that was deliverable at
 // its key's last delivery.
 func (k *Keys) AfterTurn(key uint64, r Rank) Rank {
+	if k.turns == nil {
+		return r
+	}
 	if t, ok := k.turns.of.Get(key); ok && t.At >= r.At {
 		r.At, r.Turn = t.At, t.Epoch
 	}
@@ -105,7 +136,7 @@ const (
 // A key whose remaining messages expire leaves an unused turn. If there are too many, TakeTurn clears all and reports a
 // new round, which changes the rank of every key.
 func (k *Keys) TakeTurn(key uint64, more bool) (newRound bool) {
-	g, s := k.g, &k.turns
+	g, s := k.g, k.ensureTurns()
 	var t Turn
 	if more {
 		t = Turn{At: g.now(), Epoch: g.Leases.epoch}

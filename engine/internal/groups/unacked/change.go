@@ -54,7 +54,9 @@ func (s *Set) Add(b *block.Block, i uint32, deleteBy int64) *life.Message {
 	position := uint16(off - c.base)
 	c.extendIDBounds(id, c.live == 0)
 	at, found := c.search(position)
-	if !found {
+	if at == len(c.slots) && at < cap(c.slots) { // the usual case
+		c.slots = c.slots[:at+1]
+	} else if !found {
 		c.slots = slices.Insert(c.slots, at, life.Message{})
 		s.pager.charge(c)
 	}
@@ -328,9 +330,9 @@ func (s *Set) Refold(now int64, used uint32) {
 
 // A Copy is a message for Fill.
 type Copy struct {
-	Off                   uint64
-	Message               life.Message
-	LastError, FirstError string
+	Off     uint64
+	Message life.Message
+	Extras  life.Extras
 }
 
 // Fill puts messages into an empty set.
@@ -341,7 +343,8 @@ func (s *Set) Fill(copies []Copy) error {
 		n := sort.Search(len(copies), func(i int) bool { return copies[i].Off>>s.shift > key })
 		c := &Chunk{contents: contents{slots: make([]life.Message, 0, n)}, live: n, dirty: true}
 		for i := range copies[:n] {
-			c.append(&copies[i].Message, &life.Extras{LastError: copies[i].LastError, FirstError: copies[i].FirstError})
+			c.slots = append(c.slots, copies[i].Message)
+			c.setExtras(c.slots[i].Position(), &copies[i].Extras)
 		}
 		if err := s.addChunk(key, c); err != nil {
 			return err
@@ -377,7 +380,8 @@ func (s *Set) Rechunk() bool {
 			m.SetPosition(uint16(off - c.base))
 			c.extendIDBounds(m.StreamID(), c.live == 0)
 			c.noteConsumer(m.Consumer())
-			c.append(&m, &life.Extras{LastError: text})
+			c.setError(m.Position(), text)
+			c.slots = append(c.slots, m)
 			c.live++
 			s.pager.charge(c)
 		}

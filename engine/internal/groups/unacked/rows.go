@@ -17,28 +17,22 @@ func (s *Set) rowKey(key uint64) []byte {
 	return s.pager.store.Key(store.RowChunk, s.group.Topic.Inc, s.group.Inc, key)
 }
 
-func (c *Chunk) extrasOf(m *life.Message) life.Extras {
-	last, first := c.errorsOf(m)
-	return life.Extras{LastError: last, FirstError: first, Size: c.sizeOf(m)}
-}
-
-// append adds a message after all others.
-func (c *contents) append(m *life.Message, x *life.Extras) {
-	c.slots = append(c.slots, *m)
-	c.setError(m.Position(), x.LastError)
-	c.setError(firstError|m.Position(), x.FirstError)
-	c.setSize(m.Position(), x.Size)
+// setExtras stores those of the message at a position.
+func (c *contents) setExtras(position uint16, x *life.Extras) {
+	c.setError(position, x.LastError)
+	c.setError(firstError|position, x.FirstError)
+	c.setSize(position, x.Size)
 }
 
 // AppendRow appends the stored form of a resident chunk as of now, or returns nil if it is then empty. The row shows
 // each message folded, so replicas that fold at different times write the same bytes.
 func (c *Chunk) AppendRow(b []byte, now int64) []byte {
 	var coder life.Coder
+	var v view
 	n := 0
 	for i := range c.slots {
-		if v, there := c.view(&c.slots[i], now); there {
-			x := c.extrasOf(&v)
-			coder.Layout |= v.Layout(&x)
+		if m := v.of(c, &c.slots[i], now); m != nil {
+			coder.Layout |= m.Layout(&v.extras)
 			n++
 		}
 	}
@@ -47,20 +41,34 @@ func (c *Chunk) AppendRow(b []byte, now int64) []byte {
 	}
 	b = binary.AppendUvarint(append(b, store.RowVersion, byte(coder.Layout)), uint64(n))
 	for i := range c.slots {
-		if v, there := c.view(&c.slots[i], now); there {
-			x := c.extrasOf(&v)
-			b = coder.Append(b, &v, &x)
+		if m := v.of(c, &c.slots[i], now); m != nil {
+			b = coder.Append(b, m, &v.extras)
 		}
 	}
 	return b
 }
 
-// view is Owner.View for any slot.
-func (c *Chunk) view(m *life.Message, now int64) (life.Message, bool) {
-	if m.Exists() && m.EndsBy(now) {
-		return c.set.group.Owner.View(c.offset(m), m, now)
+// A view has room for one message of a row, so that only those which time has changed are copied.
+type view struct {
+	changed life.Message
+	extras  life.Extras
+}
+
+// of returns Owner.View of a slot, or nil if the row omits it, and sets extras.
+func (v *view) of(c *Chunk, slot *life.Message, now int64) *life.Message {
+	m, there := slot, slot.Exists()
+	if there && slot.EndsBy(now) {
+		v.changed, there = c.set.group.Owner.View(c.offset(slot), slot, now)
+		m = &v.changed
 	}
-	return *m, m.Exists()
+	if !there {
+		return nil
+	}
+	if c.errors != nil || c.sizes != nil {
+		v.extras.LastError, v.extras.FirstError = c.errorsOf(m)
+		v.extras.Size = c.sizeOf(m)
+	}
+	return m
 }
 
 // ParseChunk decodes the row of a chunk, without adding it to the set.
@@ -75,14 +83,14 @@ func (s *Set) ParseChunk(key uint64, row []byte) (*Chunk, error) {
 		return nil, proto.ErrMalformed
 	}
 	c := &Chunk{set: s, key: key, base: key << s.shift, live: n, stored: true}
-	c.slots = make([]life.Message, 0, n)
-	for i := range n {
-		var m life.Message
-		x := coder.Read(&r, &m, uint16(s.ChunkSize()-1))
+	c.slots = make([]life.Message, n)
+	for i := range c.slots {
+		m := &c.slots[i]
+		x := coder.Read(&r, m, uint16(s.ChunkSize()-1))
 		if r.Failed || i > 0 && m.Position() == c.slots[i-1].Position() {
 			return nil, proto.ErrMalformed
 		}
-		c.append(&m, &x)
+		c.setExtras(m.Position(), &x)
 	}
 	return c, r.Err()
 }
