@@ -22,12 +22,14 @@ const (
 	Level8 = 8
 	// Level9 is the highest level of releases 0.9.0 to 0.11.0.
 	Level9 = 9
-	// Level10 is the highest level of release 0.12.0. New replicated behaviour needs a new level.
+	// Level10 is the highest level of release 0.12.0.
 	Level10 = 10
+	// Level11 has not been released. New replicated behaviour goes here.
+	Level11 = 11
 
 	// Oldest is the lowest level at which a cluster serves. A leader raises a lower one first, so the lower levels
 	// only replay stored logs, and only the engine may name them.
 	Oldest = Level9
 	// Max is the highest level that this build supports.
-	Max = Level10
+	Max = Level11
 )
