@@ -148,8 +148,8 @@ func TestReleasedTailOpens(t *testing.T) {
 // forgetInexact removes from a release's responses what this build reports differently for the same state.
 func forgetInexact(r release, responses map[string]any) {
 	fields := []string{
-		"storedBytes",                  // an estimate, which depends on the node's checkpoints
-		"expiresAt", "parkedExpiresAt", // converted from cluster time, so they move by the downtime
+		"storedBytes",                               // an estimate, which depends on the node's checkpoints
+		"expiresAt", "parkedExpiresAt", "visibleAt", // converted from cluster time, so they move by the downtime
 	}
 	switch r.level {
 	case feature.Level2: // these included removed and expired messages
