@@ -138,10 +138,6 @@ func (e *Engine) Metrics() *pebble.Metrics {
 	return e.shard.Store.DB.Metrics()
 }
 
-// Speculate starts a Speculation, in which a script runs against the applied state while its writes stay private. The writes are then
-// replicated as commands, as feature level 3 required. Only tests call it, to write such logs for replay. The caller must close it.
-func (e *Engine) Speculate(now proto.Stamp) *Speculation { return e.speculations.Speculate(now) }
-
 // BeginTransaction starts a Transaction, in which the leader runs scripts and large commands privately and replicates the rows that they
 // changed. The caller must close it once its commit has been applied or given up.
 func (e *Engine) BeginTransaction(now proto.Stamp) *Transaction {

@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"bytes"
 	"fmt"
 	"math/rand/v2"
 	"reflect"
@@ -459,25 +458,4 @@ func TestForkOfLargeEntries(t *testing.T) {
 	l.stage(txn)
 	want(t, "the commit is refused", l.refuses(commitOfScript(t, txn)), false)
 	want(t, "the length of the copy", l.ask(proto.Query{Kind: proto.QueryStreamLen, Topic: "copy"}).Count, 12)
-}
-
-// Release 0.2.0 applies these effects, so they may have only its commands, with explicit IDs.
-func TestStreamsInScriptsAtLevelThree(t *testing.T) {
-	l := openForScripts(t)
-	l.apply(&proto.StreamGroup{Op: proto.GroupCreate, Key: "s", Group: "g", Create: true})
-	s := l.e.Speculate(l.now)
-	defer s.Close()
-	for _, op := range []scriptOp{readNewOf("s", "c", 1), &proto.Query{Kind: proto.QueryPending, Topic: "s", Group: "g"}, &proto.StreamAdd{Key: "s", Token: "t"},
-		&proto.StreamTrim{Key: "s", Trim: proto.Trim{By: proto.TrimMaxLen, Refs: proto.Acked}}} {
-		want(t, fmt.Sprintf("%+v", op), outcomeOf(s, op), showOutcome(proto.Result{Code: errs.Unsupported}, nil, nil))
-	}
-	fields, trim := fieldsOf("f", "v"), proto.Trim{By: proto.TrimMaxLen, MaxLen: 1}
-	effects := effectsOf(t, s, &proto.StreamAdd{Key: "s", Fields: fields}, &proto.StreamAdd{Key: "s", Fields: fields, Trim: trim})
-	for seq, trim := range []proto.Trim{{}, trim} {
-		add := &proto.StreamAdd{Key: "s", By: proto.AddExplicit, ID: sid(uint64(l.now.Wall), uint64(seq)), Fields: fields, Trim: trim}
-		want(t, fmt.Sprint("XADD ", seq, " is recorded"), bytes.Contains(effects.AppendTo(nil), add.AppendTo(nil)), true)
-	}
-	want(t, "kind", effects.Kind(), proto.CmdScriptEffects)
-	l.apply(effects, readNewOf("s", "c", 1))
-	want(t, "the group's version", group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"].Version(), 0)
 }

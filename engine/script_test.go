@@ -5,21 +5,11 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
-	"time"
 
-	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/testing/testenv"
 )
-
-func openForScripts(t *testing.T) *testLog {
-	l := openTest(t, Options{})
-	t.Cleanup(func() { l.close() })
-	l.apply(&proto.Level{Level: feature.Level3})
-	return l
-}
 
 // scriptOp is a line of a data command, a stream Command, or a *Query.
 type scriptOp any
@@ -71,20 +61,6 @@ func (l *testLog) direct(op scriptOp) string {
 	return string(l.ask(*readOf(op.(string))).Value)
 }
 
-// effectsOf runs operations as one request of a speculation.
-func effectsOf(t *testing.T, s *Speculation, ops ...scriptOp) proto.Command {
-	t.Helper()
-	for _, op := range ops {
-		speculate(s, op)
-	}
-	encoded, _ := s.Commit([]byte("reply"))
-	cmd, err := proto.DecodeCommand(encoded)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return cmd
-}
-
 func randomScriptOp(r *rand.Rand, wall int64) scriptOp {
 	keys := []string{"a", "b", "c", "d"}
 	key, other, n := keys[r.IntN(4)], keys[r.IntN(4)], r.IntN(6)
@@ -124,62 +100,7 @@ func randomScriptOp(r *rand.Rand, wall int64) scriptOp {
 	return strings.NewReplacer("K", keys[2+r.IntN(2)], "O", keys[2+r.IntN(2)], "N", fmt.Sprint(n)).Replace(lines[r.IntN(len(lines))])
 }
 
-// A speculation replies as the engine does, and its effects leave the same state as its commands would.
-func TestSpeculationEqualsApply(t *testing.T) {
-	r := rand.New(rand.NewPCG(testenv.Seed(t), 20))
-	scripted, plain := openForScripts(t), openForScripts(t)
-	rounds := 400
-	if testing.Short() {
-		rounds = 40
-	}
-	for round := range rounds {
-		step := time.Duration(r.IntN(3)/2) * time.Millisecond
-		for _, l := range []*testLog{scripted, plain} {
-			l.pass(step)
-			switch round % 40 {
-			case 10:
-				l.apply(&proto.Publish{Topic: "a", Messages: make([]proto.NewMessage, 220)})
-			case 20:
-				l.apply(&proto.TopicSet{Topic: "b", Settings: &proto.TopicSettings{DepthMax: 12}})
-			default:
-				l.apply(&proto.Tick{})
-			}
-		}
-		s := scripted.e.Speculate(scripted.now)
-		var batch []proto.Command
-		for range 1 + r.IntN(3) {
-			for range r.IntN(12) {
-				op := randomScriptOp(r, plain.now.Wall)
-				if got, want := speculate(s, op), plain.direct(op); got != want {
-					t.Fatalf("round %d: %+v\n got %q\nwant %q", round, op, got, want)
-				}
-			}
-			batch = append(batch, effectsOf(t, s))
-		}
-		s.Close()
-		for _, res := range scripted.apply(batch...) {
-			if res.Code != errs.OK || string(res.Stream.Value) != "reply" {
-				t.Fatalf("round %d: effects gave %+v", round, res)
-			}
-		}
-		if round%100 == 99 {
-			before := scripted.fullHash()
-			scripted.close()
-			scripted.open()
-			want(t, "the state after a replay", scripted.fullHash(), before)
-			scripted.checkpoint()
-		}
-		for _, key := range []string{"a", "b", "c", "d"} {
-			for _, op := range []scriptOp{"type " + key, "pttl " + key, "get " + key, "lrange " + key + " 0 -1", &proto.Query{Kind: proto.QueryStreamRange, Topic: key, Stream: &proto.StreamQuery{End: proto.StreamIDMax}}} {
-				if got, want := scripted.direct(op), plain.direct(op); got != want {
-					t.Fatalf("after round %d: %+v\n got %q\nwant %q", round, op, got, want)
-				}
-			}
-		}
-	}
-}
-
-func TestEffectsNeedTheirReadsUnchanged(t *testing.T) {
+func TestSpeculationNeedsItsReadsUnchanged(t *testing.T) {
 	xadd := &proto.StreamAdd{Key: "stream", Fields: fieldsOf("f", "v")}
 	for _, x := range []struct {
 		read, between scriptOp
@@ -198,68 +119,23 @@ func TestEffectsNeedTheirReadsUnchanged(t *testing.T) {
 		{xadd, xadd, true},
 		{xadd, &proto.Publish{Topic: "other", Messages: make([]proto.NewMessage, 1)}, false},
 	} {
-		l := openForScripts(t)
+		l := openForGroupScripts(t, Options{})
 		l.apply(callOf("set string 1"), xadd)
-		s := l.e.Speculate(l.now)
-		first, second := effectsOf(t, s, x.read, "set out 1"), effectsOf(t, s, "set next 1")
+		s := l.e.BeginTransaction(l.now).Speculation
+		speculate(s, x.read)
 		l.direct(x.between)
 		speculate(s, "get any")
-		name := fmt.Sprintf("%v, then %v", x.read, x.between)
-		want(t, name+": the speculation has a conflict", s.Conflict(), x.conflict)
+		want(t, fmt.Sprintf("%v, then %v: a conflict", x.read, x.between), s.Conflict(), x.conflict)
 		s.Close()
-		for _, res := range l.apply(first, second) {
-			want(t, name+": the effects are parked", res.Parked, x.conflict)
-		}
-		want(t, name+": keys written", replyOf(t, []byte(l.direct("exists out next"))).Int, map[bool]int64{false: 2}[x.conflict])
 	}
-}
-
-func TestEffectsAndTime(t *testing.T) {
-	l := openForScripts(t)
-	l.direct("set lock 1 px 10")
-	s := l.e.Speculate(l.now)
-	revive := effectsOf(t, s, "persist lock")
-	l.pass(10 * time.Millisecond)
-	want(t, "a key that expired before the effects is a conflict", l.apply(revive)[0].Parked, true)
-
-	// At the entry's time, the first command would delete the key and the second would create one that never expires.
-	s = l.e.Speculate(l.now)
-	count := effectsOf(t, s, fmt.Sprint("set n 1 pxat ", l.now.Wall+5), "incr n")
-	l.pass(10 * time.Millisecond)
-	want(t, "code", l.apply(count)[0].Code, errs.OK)
-	want(t, "the key exists", replyOf(t, []byte(l.direct("exists n"))).Int, 0)
-}
-
-func TestEffectsApplyOnceAndRepeatTheirReply(t *testing.T) {
-	l := openForScripts(t)
-	session := l.apply(&proto.OpenSession{Node: "a", Nonce: 1})[0].Session
-	propose := func(cmds ...proto.Command) []proto.Result {
-		var eb proto.EntryBuilder
-		eb.Reset(feature.Level3, l.now, 0)
-		for i, c := range cmds {
-			eb.Add(session, uint64(i+1), 1, c.AppendTo(nil))
-		}
-		return l.append(logEntry{data: eb.Bytes()})
-	}
-	outdated := effectsOf(t, l.e.Speculate(l.now), "incr n")
-	l.direct("set n 10")
-	want(t, "outdated effects are parked", propose(outdated)[0].Parked, true)
-	want(t, "their number is free", propose(effectsOf(t, l.e.Speculate(l.now), "incr n"))[0].Repeat, false)
-	l.checkpoint()
-	l.close()
-	l.open()
-	s := l.e.Speculate(l.now)
-	results := propose(effectsOf(t, s, "incr n"), effectsOf(t, s, "incr n"))
-	want(t, "the repeat's reply", fmt.Sprint(results[0].Repeat, string(results[0].Stream.Value)), "truereply")
-	want(t, "effects that depend on a repeat are parked", results[1].Parked, true)
-	want(t, "n", string(replyOf(t, []byte(l.direct("get n"))).Bytes), "11")
 }
 
 func TestSpeculationRecordsOnlyChanges(t *testing.T) {
-	l := openForScripts(t)
+	l := openForGroupScripts(t, Options{})
 	l.apply(callOf("sadd set a b c d e f"), &proto.StreamAdd{Key: "stream", Fields: fieldsOf("f", "v")})
-	s := l.e.Speculate(l.now)
-	defer s.Close()
+	txn := l.e.BeginTransaction(l.now)
+	defer txn.Close()
+	s := txn.Speculation
 	for _, op := range []scriptOp{"rpoplpush none other", "sadd set a", "del none", "incr set", "zremrangebyscore none 0 1",
 		&proto.StreamTrim{Key: "stream", Trim: proto.Trim{By: proto.TrimMaxLen, MaxLen: 5}}, &proto.StreamDelete{Key: "stream", IDs: []proto.StreamID{sid(1, 1)}}} {
 		speculate(s, op)
@@ -273,7 +149,7 @@ func TestSpeculationRecordsOnlyChanges(t *testing.T) {
 	s.Begin()
 	speculate(s, "del set")
 	s.Rollback()
-	l.apply(effectsOf(t, s))
+	l.apply(commitOfScript(t, txn))
 	want(t, "what SPOP left", l.direct("smembers set"), left)
 }
 
@@ -281,9 +157,9 @@ func TestSpeculationRecordsOnlyChanges(t *testing.T) {
 //
 //tier:concurrent
 func TestSpeculationBesideNewKeys(t *testing.T) {
-	l := openForScripts(t)
+	l := openForGroupScripts(t, Options{})
 	push := func(key string) string { return "rpush " + key + strings.Repeat(" "+strings.Repeat(key, 500), 20) }
-	s := l.e.Speculate(l.now)
+	s := l.e.BeginTransaction(l.now).Speculation
 	defer s.Close()
 	speculate(s, push("a"))
 	l.direct(push("b"))

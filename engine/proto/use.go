@@ -46,7 +46,7 @@ func (c *StreamTrim) use() (trait.Use, trait.Set)   { return ofRemoval(c.Key, c.
 func (c *StreamAdd) use() (trait.Use, trait.Set) {
 	u := ofRemoval(c.Key, c.Trim.Refs)
 	u.Removes, u.All = c.Trim.By != TrimNone, u.All && c.Trim.By != TrimNone
-	u.Level3 = u.Level3 && c.Token == "" && c.Retention == 0 && c.Large == nil
+	u.NoDeadline = u.NoDeadline && c.Token == "" && c.Retention == 0 && c.Large == nil
 	return u, 0
 }
 
@@ -104,5 +104,5 @@ func ofConsumer(key, group, consumer string) trait.Use {
 }
 
 func ofRemoval(key string, refs RefPolicy) trait.Use {
-	return trait.Use{Topic: key, Removes: true, All: refs == Acked, Level3: refs != Acked}
+	return trait.Use{Topic: key, Removes: true, All: refs == Acked, NoDeadline: refs != Acked}
 }

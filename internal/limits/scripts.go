@@ -18,11 +18,6 @@ const (
 	ScriptCallDepthMax = 2000
 	// ScriptPCallDepthMax bounds the nested calls of pcall and xpcall in a script.
 	ScriptPCallDepthMax = 32
-	// ScriptEffectsBytesMax bounds what a script, or a transaction with one, adds to the log at feature level 3: its write commands, the names of the
-	// keys it has read, the messages it publishes, and its reply.
-	ScriptEffectsBytesMax = EntryBytesMax - 64<<10
-	// ScriptRowBytesMax bounds the stored rows that a script changes at feature level 3.
-	ScriptRowBytesMax = 64 << 20
 	// ScriptCacheBytesMax bounds the sources in each of the two parts of a node's script cache. Each script counts 1 KiB more.
 	ScriptCacheBytesMax = 4 << 20
 	// ScriptBatchTime is the time after which the leader stops adding scripts to a log entry.

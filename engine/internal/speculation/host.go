@@ -1,7 +1,6 @@
 package speculation
 
 import (
-	"math"
 	"slices"
 	"sync/atomic"
 
@@ -21,20 +20,19 @@ type Host struct {
 	pops popCounts
 }
 
-// Speculate starts a speculation at now, or at the last entry's time if that is later. Its writes are replicated as
-// commands. The caller must close it.
-func (h *Host) Speculate(now proto.Stamp) *Speculation { return h.begin(now, new(level3)) }
-
-func (h *Host) begin(now proto.Stamp, format commitFormat) *Speculation {
+// BeginTransaction starts a transaction at now, or at the last entry's time if that is later. The caller closes it once its
+// commit has been applied or given up.
+func (h *Host) BeginTransaction(now proto.Stamp) *Transaction {
 	sh := h.Sh
-	s := &Speculation{sh: sh, host: h, format: format, closed: make(chan struct{}), streamState: speculatedStreams{names: map[string]bool{}}}
-	s.effects.Writes = (*writeBuffers.Get().(*[]byte))[:0]
+	s := &Speculation{sh: sh, host: h, closed: make(chan struct{}), streamState: speculatedStreams{names: map[string]bool{}}}
+	t := &Transaction{Speculation: s, budget: kv.Budget{Command: limits.CommandWorkMax}, sweeper: kv.IdleSweeper()}
+	s.txn, t.budget.Memory = t, (*memoryCheck)(t)
 	sh.Store.Mu.RLock()
 	defer sh.Store.Mu.RUnlock()
 	s.scratch = h.takeScratch()
 	s.keys = s.scratch.keys
 	s.now = proto.Stamp{Cluster: max(now.Cluster, sh.Store.Stamp.Cluster), Wall: max(now.Wall, sh.Store.Stamp.Wall)}
-	s.overlay = kv.Keyspace{Streams: (*forkStreams)(s), Now: sh.Store.KeyTime(s.now.Cluster), Wall: sh.Store.KeyWall(s.now), Version: math.MaxInt64,
+	s.overlay = kv.Keyspace{Streams: (*forkStreams)(s), Now: sh.Store.KeyTime(s.now.Cluster), Wall: sh.Store.KeyWall(s.now),
 		OnRead: s.read, OnChange: s.changed, Level: sh.Store.Level, InScript: true}
 	s.overlay.Streams = &streamRecorder{s, s.overlay.Streams}
 	if sh.Documents.Seals() > 0 { // a later seal makes the commit fail
@@ -42,18 +40,14 @@ func (h *Host) begin(now proto.Stamp, format commitFormat) *Speculation {
 	}
 	s.events = sh.Documents.KeyEvents()
 	s.holding = true
-	format.start(s, &rowbuf.Guarded{Lock: s.lock, Unlock: s.unlock})
+	t.delta, s.err = kv.NewTransaction(&cachedRows{&rowbuf.Guarded{Lock: s.lock, Unlock: s.unlock}, s}, s.scratch.arena)
 	s.holding = false
+	t.streamLog, t.results = s.scratch.changes, s.scratch.results
+	k := &s.overlay
+	k.Rows, k.Version, k.Budget, k.Sweeper, k.Room = t.delta, t.delta.Version, &t.budget, &t.sweeper, limits.TransactionBytesMax
+	k.Arena, k.Events, k.EventSink = s.scratch.arena, s.events, (*eventRecorder)(t)
 	s.hash = sh.Keyspace.Rows.Hash
 	h.open.Store(s)
-	return s
-}
-
-// BeginTransaction starts a speculation whose writes are replicated as rows. The caller closes it once its commit has been applied or given
-// up.
-func (h *Host) BeginTransaction(now proto.Stamp) *Transaction {
-	t := &Transaction{budget: kv.Budget{Command: limits.CommandWorkMax}, sweeper: kv.IdleSweeper()}
-	h.begin(now, t)
 	return t
 }
 
@@ -72,7 +66,7 @@ func (h *Host) Invalidate(fx *proto.Effects) {
 // AwaitEarlier waits for the open transaction if it began before key time at, and reports whether it did.
 func (h *Host) AwaitEarlier(at int64) bool {
 	s := h.open.Load()
-	if s == nil || !s.format.backdated() || at <= s.overlay.Now {
+	if s == nil || at <= s.overlay.Now {
 		return false
 	}
 	<-s.closed

@@ -53,7 +53,7 @@ const stagedRowOverhead = 20
 
 // checkMemory follows each command, outside the lock because it may wait.
 func (t *Transaction) checkMemory() error {
-	changes := budget.Changes{RowBytes: t.rows.EncodedBytes(stagedRowOverhead), StreamBytes: t.streamBytes, NewTopics: t.streamState.created}
+	changes := budget.Changes{RowBytes: t.delta.EncodedBytes(stagedRowOverhead), StreamBytes: t.streamBytes, NewTopics: t.streamState.created}
 	if t.holding || changes.OnLeader() < t.checkedCost+budget.Step {
 		t.grant.Set(t.checkedCost)
 		return nil
@@ -83,9 +83,7 @@ func (t *Transaction) checkResult(bytes int) error {
 	return t.sh.Keyspace.Reserve(&t.grant, max(budget.Reply(bytes), t.checkedCost))
 }
 
-func (t *Transaction) replyRoom() int {
-	return int(min(max(t.sh.Store.Tightest().ReplyBytesMax(), limits.EntryBytesMax), limits.TransactionBytesMax))
+// ReplyRoom returns how many bytes the reply to the current request may have.
+func (s *Speculation) ReplyRoom() int {
+	return int(min(max(s.sh.Store.Tightest().ReplyBytesMax(), limits.EntryBytesMax), limits.TransactionBytesMax))
 }
-
-// checkMemory has nothing to check, because the writes must fit in a log entry.
-func (*level3) checkMemory() error { return nil }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"math/rand/v2"
-	"sync"
 	"sync/atomic"
 
 	"tercet.dev/tercet/engine/integrity"
@@ -20,19 +19,17 @@ import (
 // holds the engine's lock for one row or one stream command at a time. If an entry changes a key that it has read, its next read fails, so
 // commands never see an inconsistent state.
 //
-// The commands of a request are followed by Commit or Skip. A Speculation is not safe for concurrent use, and an engine has at most one.
+// It is the part of a Transaction that a script sees. It is not safe for concurrent use, and an engine has at most one.
 type Speculation struct {
 	host *Host
 	sh   *shard.Shard
 	now  proto.Stamp
 	// events is the setting of keyspace notifications at the start. A change of it is a conflict.
 	events keyevent.Flags
-	// overlay is the keyspace that commands run on: the applied state plus this speculation's uncommitted writes. applied is the applied
-	// state alone, used to look up key versions.
-	overlay, applied kv.Keyspace
-	rows             *kv.Overlay
-	format           commitFormat
-	scratch          *scratch
+	// overlay is the keyspace that commands run on: the applied state plus this speculation's uncommitted writes.
+	overlay kv.Keyspace
+	txn     *Transaction
+	scratch *scratch
 	// grant covers the running command, and between commands the copies that the commit will make.
 	grant budget.Grant
 	// holding is set while the speculation holds the engine's lock for a whole command.
@@ -55,29 +52,14 @@ type Speculation struct {
 	changes     int
 	pop         lastPop
 
-	request
-	begun   request // as of Begin
-	encoded []byte
-
 	// err, once set, ends the speculation.
 	err error
-}
-
-// request describes the current request.
-type request struct {
-	// effects holds the reads and writes for the format of feature level 3, and readBytes is an upper
-	// bound on the encoded size of the reads.
-	effects   proto.ScriptEffects
-	readBytes int
-	stores    bool // the writes add data
 }
 
 var (
 	errConflict   = errors.New("a key changed during the speculation")
 	errRolledBack = errors.New("the speculation was rolled back")
 )
-
-var writeBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // lock takes the engine's lock and returns the applied rows. If anything that was read has changed, it ends the speculation and returns an
 // error without the lock.
@@ -122,9 +104,6 @@ func (s *Speculation) Close() {
 	}
 	s.grant.Release()
 	close(s.closed)
-	writes := s.effects.Writes
-	s.effects.Writes = nil
-	writeBuffers.Put(&writes)
 	s.host.returnScratch(s.scratch)
 }
 
@@ -140,16 +119,10 @@ func (s *Speculation) Ended() bool { return s.err != nil }
 func (s *Speculation) Conflict() bool { return errors.Is(s.err, errConflict) }
 
 // Wrote reports whether the current request has written to a key or stream.
-func (s *Speculation) Wrote() bool { return s.format.hasWrites() }
+func (s *Speculation) Wrote() bool { return s.txn.wrote }
 
-// Size returns an upper bound on the encoded size of the current request's reads and writes, without its reply.
-func (s *Speculation) Size() int { return s.readBytes + len(s.effects.Writes) }
-
-// ReplyRoom returns how many bytes the reply to the current request may have.
-func (s *Speculation) ReplyRoom() int { return s.format.replyRoom() }
-
-// Work returns the work, in the units of kv.Budget, that a Transaction's stream commands and large commands have done since Begin.
-func (s *Speculation) Work() int { return s.format.work() }
+// Work returns the work, in the units of kv.Budget, that stream commands and large commands have done since Begin.
+func (s *Speculation) Work() int { return s.txn.budget.Spent }
 
 // Streams returns the streams that the speculation's commands have used, each with whether they have used its groups. The map grows until
 // Close.
@@ -160,14 +133,15 @@ func (s *Speculation) StreamRemovals() int { return s.streamState.removals }
 
 // Begin sets the point that Rollback returns to.
 func (s *Speculation) Begin() {
-	s.begun = s.request
-	s.format.save()
+	t := s.txn
+	t.saved, t.budget.Spent, t.budget.Unchecked = t.transactionPoint, 0, 0
+	t.delta.Save()
 }
 
 // Rollback removes the commands since Begin from the request's effects. Stream changes cannot be undone, so the speculation also ends.
 func (s *Speculation) Rollback() {
-	s.format.rollback()
-	s.request = s.begun
+	s.txn.transactionPoint = s.txn.saved
+	s.txn.delta.Rollback()
 	if s.err == nil {
 		s.err = errRolledBack
 	}
@@ -181,7 +155,6 @@ func (s *Speculation) Skip() {
 	clear(s.keys)
 	s.pop = lastPop{}
 	s.streamState.reset()
-	s.effects, s.readBytes = proto.ScriptEffects{Reads: s.effects.Reads[:0], Writes: s.effects.Writes}, 0
 	s.hash, s.listed = s.sh.Keyspace.Rows.Hash, false
 	s.stale.Store(false)
 	s.scratch.rows.forget()
@@ -198,7 +171,7 @@ func (s *Speculation) locked(command func() error) (err error) {
 		s.holding = held
 		s.unlock()
 		if s.err == nil {
-			s.err = s.format.checkMemory()
+			s.err = s.txn.checkMemory()
 			err = cmp.Or(s.err, err)
 		}
 	}()
@@ -222,7 +195,7 @@ func (s *Speculation) run(command func() error) (err error) {
 	case errs.CodeOf(err) == errs.Internal:
 		s.err = integrity.ReadError(err) // nothing has been proposed
 	default:
-		s.err = s.format.checkLimits()
+		s.err = s.txn.checkLimits()
 	}
 	return err
 }
@@ -242,12 +215,11 @@ func (s *Speculation) read(db int, key []byte) {
 	if len(s.keys) > scratchKeys {
 		s.scratch.keys = nil
 	}
-	s.format.recordRead(name, kv.Key{DB: db, Name: key})
 }
 
 func (s *Speculation) changed(db int, key []byte, _ kv.Kind) {
 	s.changes++
-	s.format.recordKeyChange()
+	s.txn.wrote = true
 	if db != 0 || kv.Qualified(key) || !s.keys[string(key)] {
 		s.lockAlways()
 		defer s.unlock()
@@ -298,8 +270,8 @@ func (s *Speculation) Call(db int, cmd *kv.Command, args [][]byte) (reply kv.Val
 		reply, err = s.overlay.Run(cmd, args)
 		if s.changes != before {
 			s.pop.note(db, cmd, args, reply)
-			s.stores = s.stores || cmd.Stores()
-			s.format.recordCall(db, args, reply)
+			s.txn.stores = s.txn.stores || cmd.Stores()
+			s.txn.workload.Call(args)
 		}
 		return err
 	})
@@ -318,6 +290,6 @@ func dependsOnAllKeys(command string) bool {
 
 // list makes the speculation depend on all keys, so that any other write to a key conflicts with it.
 func (s *Speculation) list() error {
-	s.listed, s.effects.Listed, s.effects.Rows = true, true, s.hash
+	s.listed = true
 	return s.locked(func() error { return nil })
 }

@@ -177,9 +177,6 @@ func commandUse(c proto.Command) (trait.Use, error) {
 // prepare copies the streams and groups that a command uses into the speculation's private state. It returns the topic of each key in
 // topics, nil for a key that holds none.
 func (s *Speculation) prepare(f *fork, u *trait.Use, topics []*topic.Topic) ([]*topic.Topic, error) {
-	if err := s.format.checkUse(*u); err != nil {
-		return nil, err
-	}
 	for name := range u.Topics {
 		t, err := s.openStream(f, name)
 		if err != nil {
@@ -251,7 +248,7 @@ func (s *Speculation) onFork(run func(f *fork) error) error {
 	return s.locked(func() error {
 		f := s.fork()
 		err := run(f)
-		s.format.spend(streamCommandWork + pendingEntryWork*f.Observed)
+		s.txn.budget.Spent += streamCommandWork + pendingEntryWork*f.Observed
 		// A failed chunk read counts as a conflict if entries were applied meanwhile, because a checkpoint may have replaced the chunk's
 		// row.
 		if errors.Is(err, errConflict) || f.scratch.Store.Err() != nil && s.sh.Store.Index != f.began {
@@ -265,7 +262,7 @@ func (s *Speculation) onFork(run func(f *fork) error) error {
 // Apply runs a stream command of a transaction. An error is an ordinary command error, unless Ended reports true.
 func (s *Speculation) Apply(c proto.Command) (proto.Result, error) {
 	if c.Kind() == proto.CmdNotify && s.overlay.Level >= c.Kind().Level() {
-		return proto.Result{}, s.run(func() error { s.format.recordCommand(c); return nil })
+		return proto.Result{}, s.run(func() error { s.txn.recordCommand(c); return nil })
 	}
 	u, err := commandUse(c)
 	if err != nil {
@@ -351,8 +348,8 @@ func (s *Speculation) apply(f *fork, u *trait.Use, c, run proto.Command, res *pr
 	}
 	if c, err = s.replicatedStream(f, t, c, res, removed); err == nil {
 		s.guardCommand(f, u, c, before)
-		s.stores = s.stores || addsData
-		s.format.recordCommand(c)
+		s.txn.stores = s.txn.stores || addsData
+		s.txn.recordCommand(c)
 	}
 	return err
 }
@@ -365,7 +362,6 @@ func (s *Speculation) created(f *fork, t *topic.Topic, res *proto.Result) (bool,
 		return false, nil
 	}
 	s.streamState.created++
-	s.effects.Streams++
 	err := s.overlay.PutStream(store.KeyOf(t.Name), kv.Expiry{})
 	return err == nil, err
 }
@@ -406,7 +402,7 @@ func (s *Speculation) guardCommand(f *fork, u *trait.Use, c proto.Command, topic
 			f.DependOn(g.Unacked.NextRoom())
 		}
 	}
-	if f.Until != order.Never && !u.Level3 {
+	if f.Until != order.Never && !u.NoDeadline {
 		guard.Until = min(f.Until, cmp.Or(guard.Until, order.Never))
 	}
 }
@@ -451,7 +447,7 @@ func replicatedTrim(f *fork, t *topic.Topic, trim proto.Trim, removed bool) (pro
 // uploadBody returns the encoded fields of an XADD that is too large to replicate inline, or nil for any other command.
 func (s *Speculation) uploadBody(c proto.Command) (body []byte, contentType string, err error) {
 	add, ok := c.(*proto.StreamAdd)
-	if !ok || !s.format.needsUpload(add) {
+	if !ok || !s.txn.needsUpload(add) {
 		return nil, "", nil
 	}
 	size := proto.FieldsLen(add.Fields)
@@ -565,9 +561,9 @@ func (s *Speculation) load(entries []*proto.StreamEntry) error {
 		if err == nil && proto.LocationOf(entry).Large != nil {
 			err = s.loadParts(entry)
 		}
-		s.format.spend(streamEntryWork + proto.FieldsLen(entry.Fields))
+		s.txn.budget.Spent += streamEntryWork + proto.FieldsLen(entry.Fields)
 		if err == nil {
-			err = s.format.checkLimits()
+			err = s.txn.checkLimits()
 		}
 	}
 	if errs.CodeOf(err) == errs.MessageNotFound { // the entry has expired or was removed meanwhile

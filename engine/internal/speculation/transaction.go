@@ -42,6 +42,8 @@ type Transaction struct {
 	resultBytes int
 	// results is an empty buffer for the next encoded result.
 	results []byte
+	// encoded is a buffer for one stream change.
+	encoded []byte
 	// staged is the ID of the upload that holds the transaction's changed rows. uploads lists every upload that Stage has opened.
 	staged  uint64
 	uploads []uint64
@@ -51,6 +53,8 @@ type Transaction struct {
 type transactionPoint struct {
 	// wrote says that the current request has changed something.
 	wrote bool
+	// stores says that it has added data.
+	stores bool
 	// streamLog holds the transaction's encoded stream changes, except for the XADDs that are sent as uploads.
 	streamLog []byte
 	large     []largeEntry
@@ -264,14 +268,14 @@ func (t *Transaction) Add(session proto.SessionID, number uint64, tag *proto.Tag
 
 // Full reports whether the transaction should accept no further request, so that its commit still fits in one log entry.
 func (t *Transaction) Full() bool {
-	return t.rows.Bytes()+len(t.streamLog) >= inlineRowBytes/2 || t.resultBytes >= inlineResultBytes || len(t.large) > 0
+	return t.delta.Bytes()+len(t.streamLog) >= inlineRowBytes/2 || t.resultBytes >= inlineResultBytes || len(t.large) > 0
 }
 
 func (r *transactionRequest) large() bool { return len(r.Result) > inlineResultBytes+64 }
 
 // Large reports whether the transaction is too large for one log entry, so that Stage must upload part of it first.
 func (t *Transaction) Large() bool {
-	return t.rows.Bytes() > inlineRowBytes || len(t.large) > 0 || t.uploadsChanges() ||
+	return t.delta.Bytes() > inlineRowBytes || len(t.large) > 0 || t.uploadsChanges() ||
 		slices.ContainsFunc(t.requests, func(r transactionRequest) bool { return r.large() })
 }
 
@@ -299,7 +303,7 @@ func (t *Transaction) Stage(propose func(cmds [][]byte) ([]proto.Result, error))
 			return err
 		}
 	}
-	if t.rows.Bytes() > inlineRowBytes || t.uploadsChanges() {
+	if t.delta.Bytes() > inlineRowBytes || t.uploadsChanges() {
 		if t.sh.Keyspace.Buffered.Load() >= t.sh.Store.Config.CheckpointDirtyBytes { // checkpoint now, so that Apply need not wait for one
 			if _, err := checkpoint.Write(t.sh); err != nil {
 				return err
@@ -346,7 +350,7 @@ func (t *Transaction) Aborts() (cmds []proto.Command) {
 func (t *Transaction) Commands() (commit []byte, outcomes [][]byte, err error) {
 	c := proto.TransactionCommit{Staged: t.staged, FirstExpiry: t.sweeper.Next(), Changes: t.streamChanges()}
 	if t.staged == 0 {
-		delta := bytes.NewBuffer(slices.Grow(t.scratch.delta, t.rows.Bytes()))
+		delta := bytes.NewBuffer(slices.Grow(t.scratch.delta, t.delta.Bytes()))
 		if err := rowbuf.Encode(t.delta, delta); err != nil {
 			return nil, nil, err
 		}

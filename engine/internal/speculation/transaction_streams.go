@@ -21,7 +21,7 @@ type streamRecorder struct {
 func (r *streamRecorder) change(encoded []byte, f func() error) error {
 	err := r.s.locked(f)
 	if err == nil {
-		r.s.format.recordStreamChange(encoded)
+		r.s.txn.recordStreamChange(encoded)
 	}
 	return err
 }

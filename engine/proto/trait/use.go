@@ -15,9 +15,9 @@ type Use struct {
 	Consumer string
 	// All is set if a script needs copies of all groups, and Removes if entries may be removed.
 	All, Removes bool
-	// Level3 is set if scripts may run the command at feature level 3. At that level a script's stream commands are replicated without
-	// preconditions (StreamGuard), and take the log entry's time instead of the script's.
-	Level3 bool
+	// NoDeadline is set for plain reads, appends and removals of entries. They set no deadline for a script's commit
+	// (StreamGuard.Until).
+	NoDeadline bool
 }
 
 // OfGroup returns the Use of one consumer group.

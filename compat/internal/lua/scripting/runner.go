@@ -206,7 +206,7 @@ func (r *Runner) runUnits(spec *engine.Speculation, request, response []byte) []
 			return response
 		}
 		response = extended
-		if len(units.Rest) == 0 || spec.Size()+len(response)+r.published.bytes >= limits.EntryBytesTarget || time.Since(began) >= limits.ScriptBatchTime {
+		if len(units.Rest) == 0 || len(response)+r.published.bytes >= limits.EntryBytesTarget || time.Since(began) >= limits.ScriptBatchTime {
 			return response
 		}
 	}

@@ -65,10 +65,10 @@ func UseOfQuery(q *proto.Query) (u trait.Use, err error) {
 	u.Topic = q.Topic
 	switch q.Kind {
 	case proto.QueryStreamRange, proto.QueryStreamLen:
-		u.Level3 = true
+		u.NoDeadline = true
 	case proto.QueryStreamRead:
 		u = proto.UseOfStreams(q.Stream.Streams)
-		u.Level3 = true
+		u.NoDeadline = true
 	case proto.QueryStreamInfo:
 		u.All = q.Stream != nil && q.Stream.Full
 	case proto.QueryStreamGroups, proto.QueryTopic:

@@ -5,39 +5,16 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/engine/feature"
-	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
 
-// This file implements commitFormat for a Transaction.
-
-func (t *Transaction) start(s *Speculation, applied kv.RowReader) {
-	t.Speculation = s
-	t.delta, s.err = kv.NewTransaction(&cachedRows{applied, s}, s.scratch.arena)
-	t.streamLog, t.results, s.overlay.Arena = s.scratch.changes, s.scratch.results, s.scratch.arena
-	s.rows = t.delta.Overlay
-	t.budget.Memory = (*memoryCheck)(t)
-	k := &s.overlay
-	k.Rows, k.Version, k.Budget, k.Sweeper, k.Room = t.delta, t.delta.Version, &t.budget, &t.sweeper, limits.TransactionBytesMax
-	k.Events, k.EventSink = s.events, (*eventRecorder)(t)
-}
-
-func (t *Transaction) save() {
-	t.saved, t.budget.Spent, t.budget.Unchecked = t.transactionPoint, 0, 0
-	t.delta.Save()
-}
-
-func (t *Transaction) rollback() {
-	t.transactionPoint = t.saved
-	t.delta.Rollback()
-}
+// This file records a transaction's changes, and checks them against the limits of a commit.
 
 func (t *Transaction) checkLimits() error {
-	changed, level5 := t.rows.Bytes(), t.overlay.Level >= feature.Level5
+	changed, level5 := t.delta.Bytes(), t.overlay.Level >= feature.Level5
 	if level5 {
 		changed += t.streamBytes
 	}
@@ -91,15 +68,3 @@ func (t *Transaction) needsUpload(add *proto.StreamAdd) bool {
 	}
 	return size > limits.PartBytes && len(t.streamLog)+size > limits.TransactionStreamBytesMax/2
 }
-
-// recordRead has nothing to record: the commit is guarded by the hash of all rows.
-func (*Transaction) recordRead(string, kv.Key) {}
-
-func (t *Transaction) recordCall(_ int, args [][]byte, _ kv.Value) { t.workload.Call(args) }
-
-func (t *Transaction) recordKeyChange()       { t.wrote = true }
-func (t *Transaction) hasWrites() bool        { return t.wrote }
-func (*Transaction) checkUse(trait.Use) error { return nil }
-func (t *Transaction) spend(work int)         { t.budget.Spent += work }
-func (t *Transaction) work() int              { return t.budget.Spent }
-func (*Transaction) backdated() bool          { return true }
