@@ -40,7 +40,7 @@ func (d *NodeDriver) command(topic string, bodies [][]byte) request {
 	publish := proto.Publish{Topic: topic, Messages: make([]proto.NewMessage, len(bodies))}
 	room := 64 + len(topic)
 	for i, body := range bodies {
-		publish.Messages[i] = proto.NewMessage{ContentType: wire.MediaOctets, Retention: d.Workload.Retention, Delay: d.Workload.Delay, Body: body}
+		publish.Messages[i] = proto.NewMessage{ContentType: wire.MediaOctets, Retention: d.Workload.Retention, Body: body}
 		if d.Workload.Keyed {
 			publish.Messages[i].Key = keyPlaceholder
 		}

@@ -128,7 +128,7 @@ func (f *feed) take(due time.Time) request {
 		if f.rs.w.Stamped {
 			f.stamp.put(r.body[at:])
 		} else {
-			putTimeMark(r.body[at:], due.Add(f.rs.w.Delay))
+			putTimeMark(r.body[at:], due)
 		}
 	}
 	for _, at := range r.keys {

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -19,12 +18,10 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// keyNode takes publishes and remembers their keys and delays.
+// keyNode takes publishes and remembers their keys.
 type keyNode struct {
-	mu     sync.Mutex
-	keys   []string
-	delays []time.Duration
-	bodies [][]byte
+	mu   sync.Mutex
+	keys []string
 }
 
 func (n *keyNode) Submit(p raft.Proposal, done func(raft.Reply, error)) {
@@ -39,7 +36,7 @@ func (n *keyNode) Propose(_ context.Context, p raft.Proposal) (raft.Reply, error
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, m := range c.(*proto.Publish).Messages {
-		n.keys, n.delays, n.bodies = append(n.keys, m.Key), append(n.delays, m.Delay), append(n.bodies, bytes.Clone(m.Body))
+		n.keys = append(n.keys, m.Key)
 	}
 	return raft.Reply{}, nil
 }
@@ -107,53 +104,6 @@ func TestKeyedRequests(t *testing.T) {
 		}
 	}
 }
-
-// TestDelayedWorkload: a message carries the moment at which its delay is over.
-func TestDelayedWorkload(t *testing.T) {
-	n := &keyNode{}
-	w := Workload{Topic: "t", Publishers: 1, Size: 100, Batch: 2, Messages: 10, Retention: time.Hour, Delay: 70 * time.Second, Timed: true}
-	d := &NodeDriver{Node: n, Workload: w}
-	d.Prepare()
-	before := time.Now()
-	if _, err := Run(t.Context(), w, d, Hooks{}); err != nil {
-		t.Fatal(err)
-	}
-	for i, body := range n.bodies {
-		due, ok := readTimeMark(body)
-		if !ok || n.delays[i] != w.Delay || due.Before(before.Add(w.Delay)) || due.After(time.Now().Add(w.Delay)) {
-			t.Errorf("message %d with a delay of %s is due %s after the run began", i, n.delays[i], due.Sub(before))
-		}
-	}
-	w.Delay = w.Retention
-	if w.Validate() == nil {
-		t.Error("a delay as long as the retention is taken")
-	}
-}
-
-// TestReadOne: the one message of an answer is read to its end; more than one, or another, is an error.
-func TestReadOne(t *testing.T) {
-	answer := func(body string) *http.Response {
-		return &http.Response{Header: http.Header{"Content-Type": {"multipart/mixed; boundary=b"}}, Body: nopCloser{strings.NewReader(body)}}
-	}
-	one := "--b\r\nVqs-Receipt-Handle: r1\r\n\r\nhello\r\n--b"
-	if receipt, err := readOne(answer(one+"--\r\n"), []byte("hello")); err != nil || receipt != "r1" {
-		t.Errorf("%q, %v", receipt, err)
-	}
-	for _, bad := range []string{one + "\r\n\r\nagain\r\n--b--\r\n", one[:20], one[:38]} {
-		if _, err := readOne(answer(bad), []byte("hello")); err == nil {
-			t.Errorf("%q is taken", bad)
-		}
-	}
-	for _, other := range []string{"hello!", "hell", "jello"} {
-		if _, err := readOne(answer(one+"--\r\n"), []byte(other)); !errors.Is(err, errOtherBody) {
-			t.Errorf("hello is taken for %s: %v", other, err)
-		}
-	}
-}
-
-type nopCloser struct{ *strings.Reader }
-
-func (nopCloser) Close() error { return nil }
 
 // TestQueueReport: what a report says for people and for programs.
 func TestQueueReport(t *testing.T) {

@@ -40,8 +40,6 @@ type Workload struct {
 	AllZones bool `json:"allZones,omitempty"`
 	// Keyed gives each message a unique idempotency key. Runs on the same cluster then need different seeds.
 	Keyed bool `json:"keyed,omitempty"`
-	// Delay is each message's delivery delay; only a NodeDriver supports it. End-to-end latency counts from the end of the delay.
-	Delay time.Duration `json:"delay,omitempty"`
 
 	// Consumers is the number of consumers, each of which receives and acknowledges up to ReceiveMax messages at a time. They are spread
 	// over the topics first, then over the groups.
@@ -80,7 +78,6 @@ func (w *Workload) Validate() error {
 	check(w.Groups >= 0 && w.Groups <= 1<<10, "the number of groups must be 1 to 1024")
 	check(w.Batch >= 1 && w.Batch <= limits.BatchMessagesMax, "a batch must have 1 to %d messages", limits.BatchMessagesMax)
 	check(w.Rate >= 0, "the rate must not be negative")
-	check(w.Delay >= 0 && w.Delay%time.Second == 0 && (w.Delay == 0 || w.Delay < w.Retention), "the delay must be whole seconds, and shorter than the retention")
 	check(w.Warmup >= 0 && (w.Duration > 0 || w.Messages > 0), "the duration must be positive")
 	check(w.Retention >= limits.RetentionMin && w.Retention <= limits.RetentionMax && w.Retention%time.Second == 0,
 		"the retention must be %s to %s, in whole seconds", limits.RetentionMin, limits.RetentionMax)

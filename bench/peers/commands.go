@@ -138,25 +138,21 @@ func (o options) publish() string {
 }
 
 func coreCommands(o options) []string {
-	inside, messages := o.publish()+"--via leader ", o.sized(100_000, 4_000_000, 10_000_000)
+	inside := o.publish() + "--via leader "
 	return []string{
 		inside + "--publishers 1", inside + "--publishers 1 --emulate-sync 1ms", inside + "--publishers 1 --emulate-sync 5ms",
 		inside + "--publishers 256", inside + "--consumers 16", o.publish() + "--publishers 256", o.publish() + "--publishers 16 --batch 100",
 		"publish --rate 3000 --kill leader", "publish --rate 3000 --kill term-leader",
 		"publish --rate 3000 --kill follower", "publish --rate 3000 --kill pause-leader",
-		fmt.Sprint("backlog --messages ", messages), fmt.Sprint("drained --messages ", messages),
 	}
 }
 
 func queueCommands(o options) []string {
-	inside, large := o.publish()+"--via leader ", fmt.Sprint("large --size ", o.sized(4, 100, 100)<<20)
+	inside := o.publish() + "--via leader "
 	fanOut, many := inside+"--publishers 16 --consumers 100 --retention 10m --groups ", o.sized(100, 10_000, 10_000)
 	return []string{
 		o.timed("push --concurrency 1,16,256"), "push --kill leader --duration 10s",
-		fmt.Sprint(large, " --rounds ", o.sized(1, 5, 5)), fmt.Sprintf("%s --beside 10 --duration %s", large, cmp.Or(o.measure, 20*time.Second)),
-		o.timed(fmt.Sprint("keys --live ", o.sized(10_000, 1_000_000, 10_000_000))),
 		fanOut + "1", fanOut + "10", fanOut + "100", inside + "--topics 1", inside + "--topics 10000",
 		fmt.Sprintf("%s--publishers 16 --topics %d --consumers %[2]d --rate %d --end-to-end", inside, many, o.sized(100, 1000, 1000)),
-		fmt.Sprintf("delayed --messages %d --within %ds", o.sized(2000, 1_000_000, 1_000_000), o.sized(2, 60, 60)),
 	}
 }

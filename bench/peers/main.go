@@ -38,8 +38,8 @@ const usage = `want a command:
   jobs     the report's BullMQ rows alone, beside Valkey and Postgres
   valkey   XADD and XREADGROUP by size, clients and pipeline depth, beside Valkey
   gateway  the cost of the gateway, the bridge and the pass-through
-  core     tercet bench for latency, throughput, failover, memory and restart time
-  queue    tercet bench for pushes, large messages, idempotency keys, delays, groups and topics`
+  core     tercet bench for latency, throughput and failover
+  queue    tercet bench for pushes, groups and topics`
 
 // reportDir is the default directory of the report.
 const reportDir = "bench/report"

@@ -16,8 +16,8 @@ var exemptions = map[string]string{
 		"group keys, group list, group show, jobs, message list, message show, parked list, peek, region status, schedule list, " +
 		"schedule show, subscription drain, subscription list, subscription show, tail, token list, topic list, topic show, " +
 		"user list, user show, version, wal dump, wal verify, backup prune, init, POST /v1/plan",
-	"starts nodes of its own": "server, dev, bench backlog, bench delayed, bench disk, bench drained, bench durability, " +
-		"bench expiry, bench keys, bench large, bench publish, bench push, bench summary, POST /v1/console/nodes/{id}/kill",
+	"starts nodes of its own": "server, dev, bench disk, bench durability, " +
+		"bench publish, bench push, bench summary, POST /v1/console/nodes/{id}/kill",
 	"no accident deletes every copy of a file": "POST /v1/cluster/lost, cluster declare lost",
 	"the model has no previews":                "DELETE /v1/applications, preview delete",
 	"needs a Redis server":                     "bridge migrate, gateway test, valkey copy",

@@ -17,7 +17,6 @@ import (
 	"tercet.dev/tercet/bench"
 	"tercet.dev/tercet/cmd/tercet/internal/benchcmd/target"
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/internal/limits"
 )
 
 type app struct{ *cli.App }
@@ -36,8 +35,8 @@ same minute and the CPU time that other processes used. docs/benchmarks.md expla
 			tercet bench publish --kill leader
 			tercet bench disk`),
 	}
-	cmd.AddCommand(a.benchSummaryCommand(), a.benchPublishCommand(), a.benchDiskCommand(), a.benchBacklogCommand(), a.benchDrainedCommand(),
-		a.benchExpiryCommand(), a.benchDurabilityCommand(), a.benchPushCommand(), a.benchLargeCommand(), a.benchKeysCommand(), a.benchDelayedCommand())
+	cmd.AddCommand(a.benchSummaryCommand(), a.benchPublishCommand(), a.benchDiskCommand(), a.benchDurabilityCommand(),
+		a.benchPushCommand())
 	return cmd
 }
 
@@ -187,122 +186,4 @@ func (a *app) benchDisk(ctx context.Context, o diskFlags) error {
 		_, failed := fmt.Fprintf(w, "\n%s\n", where)
 		return errors.Join(err, failed)
 	})
-}
-
-type campaignFlags struct {
-	benchCluster
-	workloadFlags
-	topicSize cli.ByteSize
-	wait      time.Duration
-}
-
-// campaign starts three servers and runs one campaign on them.
-func (a *app) campaign(ctx context.Context, o *campaignFlags, restart bool, run func(ctx context.Context, s *bench.Subject, w bench.Workload) error) error {
-	o.Topic, o.Group, o.ReceiveMax = "bench", "bench", limits.ReceiveBatchMax
-	w, err := o.workload()
-	if err != nil {
-		return err
-	}
-	return a.withCluster(ctx, &o.benchCluster, restart, func(ctx context.Context, s *bench.Subject) error {
-		if err := bench.Fits(s.Dir, w, len(s.Nodes)); err != nil {
-			return cli.WithExit(cli.ExitPrecondition, err)
-		}
-		return run(ctx, s, w)
-	})
-}
-
-func (a *app) benchBacklogCommand() *cobra.Command {
-	var o campaignFlags
-	cmd := &cobra.Command{
-		Use:   "backlog",
-		Short: "Fill a topic, and report memory and restart time of the nodes",
-		Long: `Publishes a number of messages that nobody receives, reports the memory and disk space that each node
-takes, and then kills the nodes one after the other (SIGKILL) and reports how long each takes until it is ready.`,
-		Example: cli.Examples(`
-			tercet bench backlog
-			tercet bench backlog --messages 100000 --size 1KiB
-			tercet bench backlog --messages 10000000 --server-arg --memory=256MiB -o json`),
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.campaign(cmd.Context(), &o, true, func(ctx context.Context, s *bench.Subject, w bench.Workload) error {
-				r, err := bench.Backlog(ctx, s, w, a.progress())
-				if err != nil {
-					return err
-				}
-				r.Command, r.Version = commandLine(), a.Version
-				return a.Print(r, r.Text)
-			})
-		},
-	}
-	o.registerShape(cmd, 64, 100, 100)
-	o.register(cmd)
-	cmd.Flags().Int64Var(&o.Messages, "messages", 10_000_000, "how many messages")
-	cmd.Flags().DurationVar(&o.Retention, "retention", limits.RetentionDefault, "retention of the messages")
-	return cmd
-}
-
-func (a *app) benchDrainedCommand() *cobra.Command {
-	var o campaignFlags
-	cmd := &cobra.Command{
-		Use:   "drained",
-		Short: "Compare receives behind many acknowledged messages with receives from an empty topic",
-		Long: `Publishes a number of messages, has all of them received and acknowledged, and then times receives of
-single messages, in turn from that topic and from one that never had any.`,
-		Example: cli.Examples(`
-			tercet bench drained
-			tercet bench drained --messages 100000
-			tercet bench drained --messages 1000000 --consumers 64 -o json`),
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.campaign(cmd.Context(), &o, false, func(ctx context.Context, s *bench.Subject, w bench.Workload) error {
-				r, err := bench.Drained(ctx, s, w, a.progress())
-				if err != nil {
-					return err
-				}
-				r.Command, r.Version = commandLine(), a.Version
-				return a.Print(r, r.Text)
-			})
-		},
-	}
-	o.registerShape(cmd, 64, 100, 100)
-	o.register(cmd)
-	cmd.Flags().Int64Var(&o.Messages, "messages", 10_000_000, "how many messages")
-	cmd.Flags().IntVar(&o.Consumers, "consumers", 128, "consumers that acknowledge them")
-	cmd.Flags().DurationVar(&o.Retention, "retention", limits.RetentionDefault, "retention of the messages")
-	return cmd
-}
-
-func (a *app) benchExpiryCommand() *cobra.Command {
-	var o campaignFlags
-	o.topicSize = 10 << 30
-	cmd := &cobra.Command{
-		Use:   "expiry",
-		Short: "Report the disk space left after messages expire",
-		Long: `Publishes a number of bytes with a retention of 60 s and reports the size of the data directories while
-it does, at the end, and when all messages have been expired for a while.`,
-		Example: cli.Examples(`
-			tercet bench expiry
-			tercet bench expiry --bytes 1GiB --wait 90s
-			tercet bench expiry --bytes 10GiB -o json`),
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			if o.size > 0 {
-				o.Messages = int64(o.topicSize) / int64(o.size)
-			}
-			return a.campaign(cmd.Context(), &o, false, func(ctx context.Context, s *bench.Subject, w bench.Workload) error {
-				r, err := bench.Expiry(ctx, s, w, o.wait, a.progress())
-				if err != nil {
-					return err
-				}
-				r.Command, r.Version = commandLine(), a.Version
-				return a.Print(r, r.Text)
-			})
-		},
-	}
-	o.registerShape(cmd, 64, 1024, 100)
-	o.register(cmd)
-	cmd.Flags().Var(&o.topicSize, "bytes", "bytes of bodies to publish")
-	cmd.Flags().DurationVar(&o.wait, "wait", time.Minute, "how long to keep measuring after the last message expired")
-	cmd.Flags().DurationVar(&o.Retention, "retention", limits.RetentionMin, "retention of the messages")
-	return cmd
 }

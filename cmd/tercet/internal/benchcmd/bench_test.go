@@ -44,7 +44,7 @@ func TestBenchUsage(t *testing.T) {
 		"--mixed-sizes":                 "bench publish --mixed-sizes 1KiB,big",
 		"is not a size such as":         "bench disk --size big",
 		"want 1 byte to 64 MiB":         "bench disk --size 1GiB",
-		"the retention must be 1m0s to": "bench backlog --retention 1s",
+		"the retention must be 1m0s to": "bench push --retention 1s",
 	} {
 		code, out, stderr := invoke("", strings.Fields(line)...)
 		if code != cli.ExitUsage || out != "" || !strings.Contains(stderr, want) {
