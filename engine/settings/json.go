@@ -3,6 +3,7 @@ package settings
 import (
 	"bytes"
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"fmt"
 	"strings"
 )
@@ -113,12 +114,15 @@ func (d *Document) UnmarshalJSON(data []byte) (err error) {
 			return err
 		}
 	}
-	dec := json.NewDecoder(bytes.NewReader(data))
 	if d.Strict {
-		dec.DisallowUnknownFields()
+		return jsonv2.Unmarshal(data, d.Struct, StrictJSON)
 	}
-	return dec.Decode(d.Struct)
+	return json.Unmarshal(data, d.Struct)
 }
+
+// StrictJSON decodes as package json does, except that it refuses unknown members and returns a jsonv2.SemanticError.
+var StrictJSON = jsonv2.JoinOptions(
+	json.DefaultOptionsV1(), jsonv2.RejectUnknownMembers(true), json.ReportErrorsWithLegacySemantics(false))
 
 // Sentence returns Help as a sentence.
 func (s *Setting) Sentence() string { return strings.ToUpper(s.Help[:1]) + s.Help[1:] + "." }

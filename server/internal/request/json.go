@@ -3,9 +3,13 @@ package request
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -67,28 +71,40 @@ func DecodeUTF8(body []byte, document any) *errs.Error {
 // Decode decodes one JSON object into document, and leaves absent fields unchanged. It rejects unknown fields, so that a misspelt name
 // is not silently ignored.
 func Decode(body []byte, document any) *errs.Error {
-	dec := json.NewDecoder(bytes.NewReader(body))
-	dec.DisallowUnknownFields()
-	if err := dec.Decode(document); err != nil {
+	dec := jsontext.NewDecoder(bytes.NewReader(body), settings.StrictJSON)
+	if err := jsonv2.UnmarshalDecode(dec, document); err != nil {
 		return errs.New(errs.InvalidBody, "the body is not the expected JSON object%s", describeJSONError(err))
 	}
-	if _, err := dec.Token(); err != io.EOF {
+	if _, err := dec.ReadToken(); err != io.EOF {
 		return errs.New(errs.InvalidBody, "unexpected data after the JSON object")
 	}
 	return nil
 }
 
+var kindNames = map[jsontext.Kind]string{'"': "string", '0': "number", 't': "bool", 'f': "bool", '[': "array", '{': "object"}
+
 // describeJSONError returns a message suffix that names the field that could not be decoded, or "".
 func describeJSONError(err error) string {
-	const shown = 100 // maximum length of a field name quoted in the error, since the client chooses it
-	if name, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok && len(name) < shown {
-		return ": unknown field " + name
-	}
 	if wrong, ok := errors.AsType[*settings.ValueError](err); ok {
 		return ": " + wrong.Error()
 	}
+	const shown = 100 // the client chooses the field's name and value
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && wrong.Field != "" && len(wrong.Value) < shown {
-		return ": " + wrong.Field + " cannot be a JSON " + wrong.Value
+		return ": " + wrong.Field + " cannot be a JSON " + wrong.Value // from a field that decodes itself
 	}
-	return ""
+	wrong, ok := errors.AsType[*jsonv2.SemanticError](err)
+	if !ok || wrong.JSONPointer == "" || len(wrong.JSONPointer)+len(wrong.JSONValue) >= shown {
+		return ""
+	}
+	if errors.Is(wrong, jsonv2.ErrUnknownName) {
+		return fmt.Sprintf(": unknown field %q", wrong.JSONPointer.LastToken())
+	}
+	field, value := strings.Join(slices.Collect(wrong.JSONPointer.Tokens()), "."), kindNames[wrong.JSONKind]
+	if wrong.JSONKind == '0' && len(wrong.JSONValue) > 0 {
+		value += " " + string(wrong.JSONValue)
+	}
+	if value == "" {
+		return ": " + field + " has the wrong type"
+	}
+	return ": " + field + " cannot be a JSON " + value
 }
