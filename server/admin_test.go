@@ -323,34 +323,6 @@ func TestMetrics(t *testing.T) {
 	}
 }
 
-func TestStatusPage(t *testing.T) {
-	backend := &fakeBackend{status: fakeStatus, query: func(ctx context.Context, q proto.Query) (proto.Answer, error) {
-		return proto.Answer{Topics: []proto.TopicInfo{{Name: "<script>alert(1)</script>", Published: 7}}}, nil
-	}}
-	_, base := start(t, Options{Backend: backend})
-	r := call(t, "GET", base+"/", nil)
-	expect(t, r, 200, "")
-	page := string(r.body)
-	for _, text := range []string{"n1", "n2", "n3", "Serving with 2 of 3 zones", "&lt;script&gt;alert(1)", "&lt;c&gt;", "leader"} {
-		if !strings.Contains(page, text) {
-			t.Errorf("the page does not show %q", text)
-		}
-	}
-	if strings.Contains(page, "<script") || strings.Contains(page, "onload=") {
-		t.Error("the page holds a script")
-	}
-	policy := r.header.Get("Content-Security-Policy")
-	for _, want := range []string{"default-src 'none'", "frame-ancestors 'none'"} {
-		if !strings.Contains(policy, want) {
-			t.Errorf("policy %q without %s", policy, want)
-		}
-	}
-	backend.ready = errs.Of(errs.NoLeader)
-	if r := call(t, "GET", base+"/", nil); !strings.Contains(string(r.body), "Not ready") {
-		t.Error("the page of a node that is not ready does not say so")
-	}
-}
-
 func TestCheckBind(t *testing.T) {
 	for _, c := range []struct {
 		addr             string

@@ -72,7 +72,6 @@ func TestScopes(t *testing.T) {
 		{"POST", "/v1/cluster/transfer", "{}", "all"},
 		{"GET", "/metrics", "", "all mon"},
 		{"GET", "/metrics/topics?match=*", "", "all rec one adm mon few"},
-		{"GET", "/", "", "all mon"},
 	} {
 		for _, name := range []string{"all", "pub", "rec", "one", "adm", "mon", "few"} {
 			r := call(t, c.method, base+c.path, []byte(c.body), "Authorization", "Bearer "+name+"-secret", "Accept", wire.MediaMultipart)

@@ -1,5 +1,4 @@
-// Package server is Tercet's HTTP front end: the queue protocol under /api/v3, administration under /v1, health checks, metrics and a
-// status page.
+// Package server is Tercet's HTTP front end: the queue protocol under /api/v3, administration under /v1, health checks and metrics.
 //
 // This package is part of Tercet's implementation. Applications should use server/client or server/node.
 //

@@ -33,7 +33,7 @@ type Extension struct {
 	CheckHold func(ctx context.Context, topic, group, deployment string) error
 	// PlanRedrive, if set, returns the consequences of each step of a redrive, before that step. It is not for applications.
 	PlanRedrive func(ctx context.Context, step *proto.Parked, first bool) []wire.Finding
-	// Pages, if set, serves GET / in place of the status page, and the paths below /console/. They need no token.
+	// Pages, if set, serves GET / and the paths below /console/. They need no token.
 	Pages http.Handler
 }
 

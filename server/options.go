@@ -27,7 +27,7 @@ type Options struct {
 	NoteReceive func(topic, group, deployment string)
 	// Declared, if set, knows the groups of manifests. It is not for applications.
 	Declared DeclaredGroups
-	// Version is shown by /v1/node and the status page if the backend reports none.
+	// Version is shown by /v1/node if the backend reports none.
 	Version string
 	// Logger receives the server's log; the default discards it.
 	Logger hclog.Logger

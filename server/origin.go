@@ -53,20 +53,15 @@ func normalHost(host string) string {
 	return strings.ToLower(strings.TrimSuffix(host, "."))
 }
 
+var crossOrigin http.CrossOriginProtection
+
 // checkOrigin defends against cross-site request forgery by rejecting state-changing requests that a browser sent from another origin.
-// Other clients send neither Sec-Fetch-Site nor Origin, or send truthful values.
 func checkOrigin(r *http.Request) *errs.Error {
-	if (r.Method == http.MethodGet || r.Method == http.MethodHead) && !strings.HasPrefix(r.URL.Path, contactPrefix) { // a GET of the contact-form routes is not safe: it leases a message
-		return nil
+	if strings.HasPrefix(r.URL.Path, contactPrefix) { // even a GET of these routes leases a message
+		r = &http.Request{Method: http.MethodPost, Host: r.Host, URL: r.URL, Header: r.Header}
 	}
-	if site := r.Header["Sec-Fetch-Site"]; len(site) > 0 {
-		if site[0] == "same-origin" || site[0] == "none" {
-			return nil
-		}
-	} else if origin := r.Header["Origin"]; len(origin) == 0 {
-		return nil
-	} else if _, host, ok := strings.Cut(origin[0], "://"); ok && strings.EqualFold(host, r.Host) {
-		return nil
+	if crossOrigin.Check(r) != nil {
+		return errs.New(errs.Forbidden, "cross-site requests are not allowed")
 	}
-	return errs.New(errs.Forbidden, "cross-site requests are not allowed")
+	return nil
 }

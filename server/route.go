@@ -36,8 +36,6 @@ func (s *Server) listRoutes(o Options) []route {
 	}
 	if s.pages != nil {
 		routes = append(routes, route{"GET", "/", request.OpOther, 0, need.Local, (*exchange).servePage})
-	} else {
-		routes = append(routes, route{"GET", "/", request.OpOther, Observe, need.Local, (*exchange).statusPage})
 	}
 	if s.contact != nil {
 		routes = append(routes,

@@ -32,7 +32,6 @@ const headerBytesMax = 60 << 10
 type Server struct {
 	env        request.Env
 	backend    Backend
-	version    string
 	gatherer   prometheus.Gatherer
 	authorizer Authorizer
 	hosts      map[string]bool
@@ -91,7 +90,6 @@ func New(o Options) (*Server, error) {
 			Load: request.Load{RequestsMax: int64(o.Limits.Requests), WaitsMax: int64(o.Limits.Waits), BytesMax: o.Limits.InflightBytes},
 		},
 		backend:     o.Backend,
-		version:     o.Version,
 		gatherer:    o.Gatherer,
 		authorizer:  o.Authorizer,
 		hosts:       map[string]bool{"localhost": true},
