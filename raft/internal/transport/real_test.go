@@ -241,8 +241,8 @@ func TestRestartWithoutSnapshot(t *testing.T) {
 }
 
 // commit has a command applied by whoever leads, and held by all voters if that is asked for. A leader that loses its office
-// meanwhile, as happens on a busy machine, leaves it to the next one. It returns the leader, the entry, and what the last attempt took.
-func (w *world) commit(t *testing.T, command string, all bool) (*life, uint64, time.Duration) {
+// meanwhile, as happens on a busy machine, leaves it to the next one. It returns the leader and the entry.
+func (w *world) commit(t *testing.T, command string, all bool) (*life, uint64) {
 	t.Helper()
 	r := &run{all: all, w: w}
 	ctx := patient(t)
@@ -251,9 +251,8 @@ func (w *world) commit(t *testing.T, command string, all bool) (*life, uint64, t
 		if err != nil {
 			t.Fatal(err)
 		}
-		began := time.Now()
 		if index, err := r.publishOne(ctx, leader, fmt.Sprintf("%s, attempt %d", command, attempt)); err == nil {
-			return leader, index, time.Since(began)
+			return leader, index
 		}
 	}
 }
@@ -282,7 +281,7 @@ func TestStalledLeaderIsReplaced(t *testing.T) {
 		t.Errorf("leads in term %d, before in term %d", next.raft.CurrentTerm(), term)
 	}
 	none(t, lost, "a frozen leader committed")
-	next, index, _ := w.commit(t, "afterwards", false)
+	next, index := w.commit(t, "afterwards", false)
 	old.disk.Thaw()
 	for _, l := range lives {
 		if err := l.fsm.reach(patient(t), index); err != nil {
@@ -357,21 +356,33 @@ func TestCommitIndexIsClamped(t *testing.T) {
 	}
 }
 
-// TestOneSyncInThePath measures, and does not judge, how long a publish takes to be on three disks that sync slowly.
+// TestOneSyncInThePath freezes the leader's disk, and expects an entry on both followers' disks meanwhile. So the
+// followers' syncs do not wait for the leader's, and the commit does.
 func TestOneSyncInThePath(t *testing.T) {
 	w := newWorld(t)
-	disks := emptyDisks()
-	w.three(disks, nil)
-	for _, delay := range []time.Duration{0, 5 * time.Millisecond, 20 * time.Millisecond} {
-		for _, d := range disks {
-			d.SetSyncLatency(func() time.Duration { return delay })
+	lives := w.three(emptyDisks(), func(_ int, o *nodeOptions) { o.stallMax = time.Hour })
+	const command = "while the leader syncs"
+	leader, _ := w.commit(t, "before", true)
+	leader.disk.Freeze()
+	defer leader.disk.Thaw()
+	applied := leader.fsm.await(command)
+	leader.raft.Apply([]byte(command), time.Minute)
+
+	ctx := patient(t)
+	for _, l := range lives {
+		for l != leader && !l.hasSynced(command) {
+			if err := pause(ctx, time.Millisecond); err != nil {
+				t.Fatalf("%s has not synced the entry that the leader is still writing", l.name)
+			}
 		}
-		var times []time.Duration
-		for i := range 20 {
-			_, _, took := w.commit(t, fmt.Sprintf("%s %d", delay, i), true)
-			times = append(times, took)
-		}
-		slices.Sort(times)
-		t.Logf("sync %s: a publish on all three disks takes %s (median), %s at best", delay, times[len(times)/2], times[0])
 	}
+	none(t, applied, "the leader committed before its own sync")
+}
+
+// hasSynced reports whether a command would survive a loss of power.
+func (l *life) hasSynced(command string) bool {
+	durable := l.disk.Clone().Crash()
+	return slices.ContainsFunc(durable.Names(), func(name string) bool {
+		return bytes.Contains(durable.ReadFile(name), []byte(command))
+	})
 }
