@@ -1,6 +1,7 @@
 // Runs one handler for a topic that is given by its name. `runWorker` runs several.
 import { checkOptions } from "./handler.js";
-import type { Context, HandlerOptions, Retry } from "./handler.js";
+import type { Context } from "./context.js";
+import type { HandlerOptions, Retry } from "./handler.js";
 import { fromJSON, toJSON } from "./payload.js";
 import type { Metadata } from "./receive.js";
 import { Scheduler } from "./scheduler.js";

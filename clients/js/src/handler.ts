@@ -1,20 +1,7 @@
 // Calls a handler, inside its hook and its time limit. Workers, pushed routes and unit tests share this.
+import type { Context } from "./context.js";
 import { around, shared } from "./hooks.js";
 import type { Metadata } from "./receive.js";
-
-export type Context = Metadata & {
-  /** The headers that the message was sent with. Their names are in lower case. */
-  headers: Record<string, string>;
-  /** The message key. */
-  key: string | undefined;
-  /** For a schedule's message, the time at which it was due. */
-  dueAt: Date | undefined;
-  /**
-   * Aborted at the time limit, when a worker loses the lease, and when a stopping worker cannot wait any longer.
-   * If the message is cancelled, its reason has the name "CancelledError".
-   */
-  signal: AbortSignal;
-};
 
 export type Retry = { afterSeconds: number } | { acknowledge: true };
 

@@ -1,7 +1,7 @@
 // The application's hooks, and the replacement for the cluster in its unit tests.
-import type { Found, Status } from "./delayed.js";
-import type { Context } from "./handler.js";
+import type { Context } from "./context.js";
 import type { SendOptions } from "./outgoing.js";
+import type { Found, Status } from "./status.js";
 
 export type Hooks = {
   /** Runs around each `send` and `sendBatch`. What it adds to `headers` goes with each message. */

@@ -79,6 +79,7 @@ export async function fetchFromAnyNode(
   seconds: number = RETRY_SECONDS,
   observe?: Observer,
 ): Promise<Response> {
+  checkNodeVersion();
   const nodes = pushNodes();
   const method = init.method ?? "GET";
   const body = init.body ? Buffer.from(await new Response(init.body).arrayBuffer()) : "";
@@ -145,6 +146,13 @@ function checkCopiedBatch(body: Buffer, reply: Reply, copied: boolean): Reply {
   const results = copied && body.length > 0 ? JSON.parse(body.toString()).results : undefined;
   if (results) parseResults(body, results.length, copied);
   return reply;
+}
+
+/** The `fetch` of an earlier Node.js has no such dispatcher as below, so every attempt would fail like an outage. */
+function checkNodeVersion(): void {
+  if (!process.versions.bun && parseInt(process.versions.node) < 26) {
+    throw new Error(`Tercet's client needs Node.js 26 or later, and this is ${process.versions.node}`);
+  }
 }
 
 type Dispatcher = { isMockActive?: boolean; dispatch(options: object, handler: object): boolean };

@@ -1,7 +1,8 @@
 // Tools for an application's unit tests, which need no server.
 import { randomUUID } from "node:crypto";
 import { invoke } from "./handler.js";
-import type { Context, Handler } from "./handler.js";
+import type { Context } from "./context.js";
+import type { Handler } from "./handler.js";
 import { shared } from "./hooks.js";
 import { delayOf } from "./outgoing.js";
 import type { SendOptions } from "./outgoing.js";

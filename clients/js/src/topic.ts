@@ -2,9 +2,10 @@
 import { sendMany, sendOne } from "./batcher.js";
 import type { Defaults } from "./build.js";
 import { cancel, reschedule, retryNow, status } from "./delayed.js";
-import type { Status } from "./delayed.js";
+import type { Status } from "./status.js";
 import { checkOptions } from "./handler.js";
-import type { Context, Handler, HandlerOptions } from "./handler.js";
+import type { Context } from "./context.js";
+import type { Handler, HandlerOptions } from "./handler.js";
 import { insert } from "./outbox-insert.js";
 import type { Transaction } from "./outbox-drivers.js";
 import type { SendOptions } from "./outgoing.js";

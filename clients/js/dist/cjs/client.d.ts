@@ -26,6 +26,7 @@ type Context = Metadata & {
      */
     signal: AbortSignal;
 };
+
 type Retry = {
     afterSeconds: number;
 } | {
@@ -117,6 +118,7 @@ type Found = {
     /** The message's status in each group of its topic. */
     groups: Record<string, Status>;
 };
+
 /** Looks for a message in the topics that the token may receive from. A preview finds only its own messages. */
 declare function findMessage(messageId: string): Promise<Found | undefined>;
 

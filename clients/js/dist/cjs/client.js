@@ -34,7 +34,6 @@ async function around(hook, argument, action) {
     return result;
 }
 
-// Calls a handler, inside its hook and its time limit. Workers, pushed routes and unit tests share this.
 /** How long a handler has to end after its time limit, before it counts as stuck. */
 const CANCEL_SECONDS = 5;
 // Node.js creates a signal on first use, which is slow. So is a getter of each context's own, hence this shared one.
@@ -2523,8 +2522,10 @@ async function flush(queue) {
     });
 }
 
-// Finds, cancels, retries and reschedules a message by its ID.
+// What the cluster reports of one message.
 const STATES = ["delayed", "ready", "leased", "waiting", "parked", "acknowledged", "cancelled", "lost", "replaced"];
+
+// Finds, cancels, retries and reschedules a message by its ID.
 const NOT_FOUND = ["message_not_found", "topic_not_found"];
 function statusOf({ state, deliveries = 0, lastError, firstError }) {
     return { state: STATES.includes(state) ? state : "unknown", deliveries, ...(lastError && { lastError }), ...(firstError && { firstError }) };

@@ -163,6 +163,7 @@ function callTercet(path, body) {
 }
 /** Retries an outage for some seconds, and has the results and errors of `fetch`. */
 async function fetchFromAnyNode(path, init, seconds = RETRY_SECONDS, observe) {
+    checkNodeVersion();
     const nodes = pushNodes();
     const method = init.method ?? "GET";
     const body = init.body ? Buffer.from(await new Response(init.body).arrayBuffer()) : "";
@@ -234,6 +235,12 @@ function checkCopiedBatch(body, reply, copied) {
     if (results)
         parseResults(body, results.length, copied);
     return reply;
+}
+/** The `fetch` of an earlier Node.js has no such dispatcher as below, so every attempt would fail like an outage. */
+function checkNodeVersion() {
+    if (!process.versions.bun && parseInt(process.versions.node) < 26) {
+        throw new Error(`Tercet's client needs Node.js 26 or later, and this is ${process.versions.node}`);
+    }
 }
 const globalDispatcher = () => Object(globalThis)[Symbol.for("undici.globalDispatcher.2")];
 /** The application's own dispatcher, without HTTP/2, whose one connection would stay in use after it has gone dead. */

@@ -18,7 +18,7 @@ func Command(a *cli.App) *cobra.Command {
 		Short:   "Give a project a worker or a pushed route",
 		GroupID: cli.GroupStart,
 		Long: `Writes the code that sends and handles messages and a manifest (tercet.yaml), and prints the next commands.
-No existing file is changed, and no file holds a secret.
+No file holds a secret. The only change to an existing file is that a package.json without engines gets Node.js 26 there.
 
   Next.js, Express     a pushed route, or a worker with --worker
   other package.json   a worker; with --push, a route for Hono, Fastify, SvelteKit or Nuxt

@@ -5,6 +5,7 @@ import (
 	"flag"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -28,6 +29,8 @@ func writeFiles(t *testing.T, dir string, all files) string {
 	}
 	return dir
 }
+
+var addedEngines = regexp.MustCompile(`,?\s+"engines": \{ "node": ">=26" \}`)
 
 func content(dir, name string) string {
 	text, _ := os.ReadFile(filepath.Join(dir, name))
@@ -176,7 +179,7 @@ func TestProjects(t *testing.T) {
 				t.Errorf("again: exit %d: %s%s", code, out, stderr)
 			}
 			for name, text := range c.given {
-				if content(dir, name) != text {
+				if addedEngines.ReplaceAllString(content(dir, name), "") != text {
 					t.Errorf("%s was changed", name)
 				}
 			}

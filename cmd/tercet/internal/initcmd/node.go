@@ -32,6 +32,7 @@ type nodeProject struct {
 	Name, Type, Main                       string
 	Scripts, Dependencies, DevDependencies map[string]any
 	Workspaces                             any
+	Engines                                json.RawMessage
 
 	project
 	framework  string

@@ -39,7 +39,11 @@ func (p project) plan(m mode) (*scaffold, error) {
 		}
 		// Many Python projects have a package.json for their assets.
 		if node.framework != "" || !python || p.onlyConfiguresPythonTools() {
-			return node.plan(m)
+			s, err := node.plan(m)
+			if err == nil {
+				node.requireNode(s)
+			}
+			return s, err
 		}
 	}
 	switch {

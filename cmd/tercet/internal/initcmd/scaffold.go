@@ -43,13 +43,15 @@ func newScaffold(p project, name string) *scaffold {
 
 type file struct {
 	Path string `json:"path"`
-	// Change is created, unchanged, or kept for an existing file with other content. With --update, it can also be
-	// updated or removed.
+	// Change is created, unchanged, updated, or kept for an existing file with other content. With --update, it can
+	// also be removed.
 	Change string `json:"change"`
 
 	content string
 	// library is set for the files of a client library's copy.
 	library bool
+	// replaces is set if content is the existing file with an addition.
+	replaces bool
 }
 
 func (f *file) isCurrent(p project) bool {
@@ -75,9 +77,13 @@ func (s *scaffold) add(path, content string) {
 	s.Files = append(s.Files, file{Path: path, content: content})
 }
 
-// write creates the file unless it exists, and sets its Change.
+// write creates the file unless it exists and is to be kept, and sets its Change.
 func (f *file) write(p project) error {
 	path := filepath.Join(p.dir, f.Path)
+	if f.replaces {
+		f.Change = "updated"
+		return os.WriteFile(path, []byte(f.content), 0o666)
+	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
 		return err
 	}
