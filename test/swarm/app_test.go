@@ -346,7 +346,7 @@ func (a *app) poll(x args) (n int, ok bool) {
 		}
 		a.leased(g, messages[i], began, r.Visibility)
 		if r.ID != "" && g.pushed {
-			g.fate(messages[i]).lease = 0 // it may have taken over from a routing-only push, whose failure ends the lease
+			a.tookByID(g, messages[i], d)
 		}
 		a.placed(g, messages[i], i, d.Count)
 		a.attempted(g, messages[i])

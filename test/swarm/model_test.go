@@ -61,6 +61,8 @@ type fate struct {
 	lease          time.Duration
 	// receipt and deliveredAs, the message's ID, are from the last receive that returned it.
 	receipt, deliveredAs string
+	// taken is the last delivery, if that was by ID in a pushed group and no push is known to overlap it.
+	taken harness.Delivery
 }
 
 type group struct {
@@ -71,6 +73,8 @@ type group struct {
 	// pushed is set once the group may have had a subscription. Those override its settings, and
 	// receive at times that the model does not know.
 	pushed bool
+	// routed has, by message ID, the delivery count of each routing-only push that nobody has yet followed with a receive.
+	routed map[string]int
 	// pins has the deployment of each pinned subscription that it may have had, and inCells says that
 	// each cell starts those by itself.
 	pins    []string

@@ -170,6 +170,37 @@ type push struct {
 	batched bool
 }
 
+// A poller that receives a message by ID can take over the lease of a routing-only push. The handler then gets nothing
+// and fails, which ends that lease. The endpoint may see the push before or after the poller has its response.
+
+// sameDelivery reports whether a delivery's count may be that of a push. Only a batch says which count that has.
+func sameDelivery(pushed, count int) bool { return pushed == 0 || pushed == count }
+
+// noteRouted records a routing-only push, and forgets the lease that a poller has taken over from it.
+func (g *group) noteRouted(p push) {
+	for _, f := range g.fates {
+		if f.taken.ID == p.ID && sameDelivery(p.Count, f.taken.Count) {
+			f.lease, f.taken = 0, harness.Delivery{}
+			return
+		}
+	}
+	if g.routed == nil {
+		g.routed = map[string]int{}
+	}
+	g.routed[p.ID] = p.Count
+}
+
+// tookByID forgets a poller's new lease if it may have been that of a push. During a fault, the endpoint may never see the push.
+func (a *app) tookByID(g *group, m *message, d harness.Delivery) {
+	count, routed := g.routed[d.ID]
+	delete(g.routed, d.ID)
+	if f := g.fate(m); routed && sameDelivery(count, d.Count) || a.w.disturbed.Load() {
+		f.lease = 0
+	} else {
+		f.taken = d
+	}
+}
+
 // ServeHTTP is the handler of all subscriptions.
 func (w *world) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
@@ -195,6 +226,11 @@ func (w *world) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 		pushes = []push{{ID: r.Header.Get("Ce-Vqsmessageid")}}
 	} else if err := json.Unmarshal(body, &pushes); err != nil {
 		a.violate("corrupt", "a batched push: %v", err)
+	}
+	for _, p := range pushes {
+		if p.receipt == "" && p.Body == nil && p.Data == nil {
+			e.group.noteRouted(p)
+		}
 	}
 	for _, burst := range e.group.config.values("burst") {
 		e.burst = max(e.burst, burst)
@@ -258,6 +294,7 @@ func (a *app) handle(e *endpoint, p push) bool {
 		if len(got) == 0 {
 			return false
 		}
+		delete(g.routed, p.ID)
 		p.Body, p.receipt, p.Count = got[0].Body, got[0].Receipt, got[0].Count
 	}
 	pin := e.deployment

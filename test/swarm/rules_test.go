@@ -116,7 +116,7 @@ func (t *model) leased(g *group, m *message, began instant, lease time.Duration)
 	if rule, why := t.forbidsLease(g, m, began); rule != "" {
 		bad(rule, "%s", why)
 	}
-	f.leased, f.lease = began, lease
+	f.leased, f.lease, f.taken = began, lease, harness.Delivery{}
 	if g.pushed || t.unanswered || t.resetting {
 		return
 	}
