@@ -264,7 +264,7 @@ func rows() []row {
 	for _, m := range []string{"GET", "POST", "PUT", "OPTIONS", "TRACE"} {
 		add(m+" on a lease", post(m, leasePath+"x", ""), "method_not_allowed", 405)
 	}
-	for _, p := range []string{"/v1/node", "/v1/cluster", "/v1/topics", "/livez", "/readyz", "/metrics", "/"} {
+	for _, p := range []string{"/v1/node", "/v1/cluster", "/v1/topics", "/livez", "/readyz", "/metrics"} {
 		add("POST on "+p, post("POST", p, ""), "method_not_allowed", 405)
 	}
 	add("OPTIONS *", "OPTIONS * HTTP/1.1\r\nHost: HOST\r\n\r\n", "not_found", 404)
@@ -272,7 +272,7 @@ func rows() []row {
 	for _, host := range []string{"evil.example", "evil.example:7301", "127.0.0.1.evil.example", "localhost.evil.example", "[::1", "::1:evil", "localhost@evil.example"} {
 		raw := strings.Replace(post("POST", sendPath, "x"), "Host: HOST", "Host: "+host, 1)
 		t = append(t, row{name: "host " + host, raw: raw, status: []int{400}})
-		t = append(t, row{name: "page for host " + host, raw: strings.Replace(post("GET", "/", ""), "Host: HOST", "Host: "+host, 1), status: []int{400}})
+		t = append(t, row{name: "GET for host " + host, raw: strings.Replace(post("GET", "/v1/node", ""), "Host: HOST", "Host: "+host, 1), status: []int{400}})
 	}
 	add("absolute form for another host", post("POST", "http://evil.example"+sendPath, "x"), "misdirected_host", 400)
 	for _, h := range []string{"Sec-Fetch-Site: cross-site", "Sec-Fetch-Site: same-site", "Origin: http://evil.example", "Origin: null"} {
