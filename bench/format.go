@@ -17,14 +17,6 @@ func FormatBytes(n int64) string {
 	return fmt.Sprintf("%.1f %s", v, units[0])
 }
 
-// formatMemory formats a process's resident memory, which is 0 if the system does not report it.
-func formatMemory(n int64) string {
-	if n == 0 {
-		return "n/a"
-	}
-	return FormatBytes(n)
-}
-
 // FormatCount formats a number in groups of three digits: 151 700.
 func FormatCount(n float64) string {
 	s := fmt.Sprintf("%.0f", n)

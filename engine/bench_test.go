@@ -420,7 +420,7 @@ func BenchmarkRetention(b *testing.B) {
 			if _, err := e.Apply(index, 1, eb.Bytes(), nil, &fx); err != nil {
 				b.Fatal(err)
 			}
-			published += int64(eb.Len())
+			published += int64(len(eb.Bytes()))
 			if e.NeedsCheckpoint() {
 				if _, err := e.Checkpoint(); err != nil {
 					b.Fatal(err)

@@ -113,13 +113,6 @@ func (e *Engine) Configuration() (encoded []byte, index uint64) {
 	return slices.Clone(e.shard.Store.Configuration), e.shard.Store.ConfigurationIndex
 }
 
-// HasSession reports whether a client session is open.
-func (e *Engine) HasSession(id proto.SessionID) bool {
-	e.shard.Store.Mu.RLock()
-	defer e.shard.Store.Mu.RUnlock()
-	return e.shard.Sessions.ByID[id] != nil
-}
-
 // NeedsCheckpoint reports whether enough log or dirty state has accumulated since the last checkpoint. The caller is responsible for
 // time-based checkpoints.
 func (e *Engine) NeedsCheckpoint() bool {

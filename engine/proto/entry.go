@@ -25,7 +25,6 @@ const (
 //	| 2 | number uvarint | length uvarint | command }*
 type EntryBuilder struct {
 	buf     []byte
-	count   int
 	session SessionID
 	lowest  uint64
 	section bool
@@ -55,7 +54,6 @@ func (eb *EntryBuilder) Add(session SessionID, number, lowest uint64, cmd []byte
 	eb.buf = append(eb.buf, tagCommand)
 	eb.buf = binary.AppendUvarint(eb.buf, number)
 	eb.buf = codec.AppendBytes(eb.buf, cmd)
-	eb.count++
 }
 
 // Tag precedes the Add of a command. t may be nil.
@@ -67,12 +65,6 @@ func (eb *EntryBuilder) Tag(t *Tag) {
 
 // EntryOverhead is the maximum number of framing bytes that Add writes for a command.
 const EntryOverhead = 1 + 8 + 10 + 1 + 10 + 10
-
-// Len returns the size of the entry so far.
-func (eb *EntryBuilder) Len() int { return len(eb.buf) }
-
-// Count returns the number of commands so far.
-func (eb *EntryBuilder) Count() int { return eb.count }
 
 // Bytes returns the entry. It must not be changed afterwards.
 func (eb *EntryBuilder) Bytes() []byte { return eb.buf }

@@ -202,9 +202,6 @@ func (b *Bridge) Close() {
 	b.to.Close()
 }
 
-// Position is the ID of the last entry copied.
-func (b *Bridge) Position() string { return b.LastID }
-
 // locate loads the checkpoint record from the destination and determines the position to resume from.
 func (b *Bridge) locate(ctx context.Context) error {
 	b.record = record{Source: b.o.Stream, LastID: "0-0"}

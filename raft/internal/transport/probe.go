@@ -48,8 +48,8 @@ func (p *prober) configure(self hraft.ServerID, c hraft.Configuration) {
 	p.needed = (len(p.voters) + 1) / 2
 }
 
-// ConfirmLeadership is like Watermark.WaitConfirmed, but sends heartbeats itself, first to just
-// enough voters for a majority. This node must have been elected in term.
+// ConfirmLeadership waits until a majority has responded, in term, to requests sent at or after since. It sends heartbeats,
+// first to just enough voters for a majority. This node must have been elected in term.
 func (t *Transport) ConfirmLeadership(ctx context.Context, term uint64, since time.Time) error {
 	for wait := hedgeAfter; ; wait *= 2 {
 		t.probe(term, wait > hedgeAfter)

@@ -397,14 +397,8 @@ func (w *Watermark) aloneLocked() bool {
 	return len(w.mu.voters) == 1 && w.mu.voters[0] == w.self
 }
 
-// WaitConfirmed waits until a majority has responded, in the given term, to requests sent at or after since. It sends nothing itself,
-// unlike Transport.ConfirmLeadership. The error is ErrTermPassed or the context's.
-func (w *Watermark) WaitConfirmed(ctx context.Context, term uint64, since time.Time) error {
-	_, err := w.awaitConfirmed(ctx, term, since, nil)
-	return err
-}
-
-// awaitConfirmed is WaitConfirmed, but returns false when timeout fires.
+// awaitConfirmed waits until a majority has responded, in the given term, to requests sent at or after since. It sends
+// nothing itself, and returns false when timeout fires. The error is ErrTermPassed or the context's.
 func (w *Watermark) awaitConfirmed(ctx context.Context, term uint64, since time.Time, timeout <-chan time.Time) (ended bool, err error) {
 	for {
 		w.mu.Lock()
@@ -427,7 +421,7 @@ func (w *Watermark) awaitConfirmed(ctx context.Context, term uint64, since time.
 	}
 }
 
-// passed marks all terms up to the given one as ended, which fails their WaitConfirmed calls.
+// passed marks all terms up to the given one as ended, which fails their awaitConfirmed calls.
 func (w *Watermark) passed(term uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

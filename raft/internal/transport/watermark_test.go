@@ -170,12 +170,15 @@ func TestConfirmedByAMajority(t *testing.T) {
 	}
 }
 
-func TestWaitConfirmed(t *testing.T) {
+func TestAwaitConfirmed(t *testing.T) {
 	own := uint64(0)
 	w, _ := table(&own)
 	results := make(chan error, 8)
 	wait := func(ctx context.Context, term uint64, since time.Time) {
-		go func() { results <- w.WaitConfirmed(ctx, term, since) }()
+		go func() {
+			_, err := w.awaitConfirmed(ctx, term, since, nil)
+			results <- err
+		}()
 	}
 	wait(patient(t), 5, at(2))
 	w.exchanged("b", 5, at(1), at(9)) // sent before the read came

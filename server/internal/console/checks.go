@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -69,18 +68,6 @@ func linkTo(f finding.Finding) string {
 		return "#/cells"
 	}
 	return "#/" + cmp.Or(checkPages[f.Check], "cluster")
-}
-
-// diagnoseSchedules is the only check of a console that has Options.FailingSchedules but no Options.Diagnose.
-func diagnoseSchedules(failing func(context.Context) (map[string]int, error)) func(context.Context) ([]finding.Finding, error) {
-	return func(ctx context.Context) (findings []finding.Finding, _ error) {
-		counts, err := failing(ctx)
-		for _, topic := range slices.Sorted(maps.Keys(counts)) {
-			findings = append(findings, finding.Finding{Check: "schedules", Status: finding.Warning, Topic: topic,
-				Message: fmt.Sprintf("failing schedules of topic %q: %d", topic, counts[topic]), Fix: "see `tercet schedule list`"})
-		}
-		return findings, err
-	}
 }
 
 // checks runs the health checks in the background while somebody asks for them. All requests share one run.

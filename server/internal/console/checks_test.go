@@ -68,14 +68,6 @@ func TestHealthOfATopicScopedToken(t *testing.T) {
 	}
 }
 
-func TestFailingSchedulesWithoutDiagnose(t *testing.T) {
-	s := newSite(t, nodetest.Start(t, 1)[0])
-	s.console.checks.diagnose = diagnoseSchedules(func(context.Context) (map[string]int, error) { return map[string]int{"orders": 1, "audit": 2}, nil })
-	for token, want := range map[string]string{"monitor": `"audit": 2`, "team": `"orders": 1`, "shop": "healthy."} {
-		testenv.Eventually(t, want, func() bool { return strings.Contains(s.health(token).Summary, want) })
-	}
-}
-
 func TestFindingsLinkToTheirPages(t *testing.T) {
 	for want, f := range map[string]finding.Finding{
 		"#/topics/a%2Fb%26c/groups/g%20h": {Check: "losses", Topic: "a/b&c", Group: "g h"},

@@ -36,8 +36,6 @@ type Options struct {
 	Cells installation
 	// Diagnose, if set, runs the checks of tercet doctor.
 	Diagnose func(context.Context) ([]finding.Finding, error)
-	// FailingSchedules, if set, counts the failing schedules by topic. It is not used with Diagnose, which covers them.
-	FailingSchedules func(context.Context) (map[string]int, error)
 }
 
 // Valkey is what the console reads of the node's Valkey port. *compat.Server implements it.
@@ -77,8 +75,6 @@ func New(o Options) *Console {
 	c := &Console{node: o.Node, topics: o.Node, cells: o.Cells, log: o.Logger, kill: o.Kill, started: time.Now()}
 	if o.Diagnose != nil {
 		c.checks.diagnose = c.tracker.withStalled(o.Diagnose)
-	} else if o.FailingSchedules != nil {
-		c.checks.diagnose = diagnoseSchedules(o.FailingSchedules)
 	}
 	if o.Cells != nil {
 		c.topics = o.Cells

@@ -11,9 +11,8 @@ import (
 
 // The subjects of the requests that any node sends to the leader's scheduler.
 const (
-	statusSubject  = "schedule status"
-	flushSubject   = "schedule flush"
-	failingSubject = "schedule failing"
+	statusSubject = "schedule status"
+	flushSubject  = "schedule flush"
 )
 
 const (
@@ -72,27 +71,6 @@ func (s *Scheduler) askStatus(ctx context.Context, names ...string) (answer stat
 			return answer, errs.Of(errs.NoLeader).With(err)
 		}
 	}
-}
-
-func (s *Scheduler) answerFailing([]byte) ([]byte, error) {
-	byTopic := map[string]int{}
-	s.mu.Lock()
-	for _, t := range s.timers {
-		if t.failing() {
-			byTopic[t.topic]++
-		}
-	}
-	s.mu.Unlock()
-	return json.Marshal(byTopic)
-}
-
-// Failing counts the failing schedules by topic. ask must reach the leader that publishes the ticks.
-func Failing(ctx context.Context, ask func(context.Context, string, []byte) ([]byte, error)) (byTopic map[string]int, err error) {
-	raw, err := ask(ctx, failingSubject, nil)
-	if err == nil {
-		err = json.Unmarshal(raw, &byTopic)
-	}
-	return byTopic, err
 }
 
 // answerFlush publishes the ticks that are due. It returns the time until the next as a JSON number of nanoseconds, or null if there is none.

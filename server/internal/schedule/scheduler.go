@@ -70,8 +70,7 @@ type timer struct {
 	// revision is that of the record from which at was computed.
 	revision uint64
 	// at is zero for a paused schedule.
-	at    time.Time
-	topic string
+	at time.Time
 	// failure is the error of the last attempt. backoff is the time from it until at, or 0 if no retry
 	// is pending because the tick was passed over.
 	failure string
@@ -86,7 +85,6 @@ func New(b Backend, checkTopic func(topic string) error, log hclog.Logger) *Sche
 	s := &Scheduler{backend: b, checkTopic: checkTopic, log: log, metrics: newMetrics(),
 		warnings: rate.Sometimes{Interval: time.Second}, flushes: make(chan chan struct{})}
 	b.OnAsk(statusSubject, s.answerStatus)
-	b.OnAsk(failingSubject, s.answerFailing)
 	b.OnAsk(flushSubject, s.answerFlush)
 	return s
 }
@@ -190,7 +188,7 @@ func (s *Scheduler) reload(ctx context.Context) error {
 func newTimer(doc *proto.StoredDocument, now time.Time) timer {
 	t := timer{revision: doc.Revision, at: now}
 	if r, err := decode(doc); err == nil {
-		t.topic, t.failure = r.Topic, r.Failure
+		t.failure = r.Failure
 		if c, err := r.calendar(); err == nil {
 			t.at = r.wakeAt(c)
 		}
@@ -304,7 +302,7 @@ func (s *Scheduler) tick(ctx context.Context, name string) (timer, error) {
 	now := s.backend.WallTime()
 	due := r.pending(c, now)
 	if due.IsZero() || due.After(now) {
-		return timer{revision: r.revision, at: due, topic: r.Topic, failure: r.Failure}, nil
+		return timer{revision: r.revision, at: due, failure: r.Failure}, nil
 	}
 	var missed []proto.Header
 	if first := c.next(r.Cursor); first.Before(due) {
@@ -320,5 +318,5 @@ func (s *Scheduler) tick(ctx context.Context, name string) (timer, error) {
 		return timer{revision: r.revision}, err
 	}
 	s.metrics.published(s.backend.WallTime().Sub(due), missed != nil)
-	return timer{revision: reply.Published.Index, at: r.wakeAt(c), topic: r.Topic}, nil
+	return timer{revision: reply.Published.Index, at: r.wakeAt(c)}, nil
 }

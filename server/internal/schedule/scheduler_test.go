@@ -439,11 +439,9 @@ func TestSkippedFailureShowsUntilATickSucceeds(t *testing.T) {
 		t.Helper()
 		s, err := r.Schedule(t.Context(), "full")
 		r.check(err)
-		byTopic, err := Failing(t.Context(), r.node.AskLeader)
-		r.check(err)
 		metric := int(r.metric("tercet_schedules", wire.ScheduleFailing))
-		if (s.State == wire.ScheduleFailing) != (failing > 0) || metric != failing || byTopic["full"] != failing {
-			t.Fatalf("%s: %s, metric %d, by topic %v", when, s.State, metric, byTopic)
+		if (s.State == wire.ScheduleFailing) != (failing > 0) || metric != failing {
+			t.Fatalf("%s: %s, metric %d", when, s.State, metric)
 		}
 	}
 	_, err := propose(t.Context(), r.node, &proto.TopicSet{Topic: "full", Create: true, Settings: &proto.TopicSettings{DepthMax: 1}})

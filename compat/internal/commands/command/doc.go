@@ -205,9 +205,6 @@ func (s *Spec) Arguments(n int) bool {
 	return n == s.Arity
 }
 
-// Number returns the ID of a command name, including Valkey commands that Tercet does not implement. It is the same as AnyID.
-func Number(name string) (ID, bool) { return AnyID(name) }
-
 // Name returns the name of the command or subcommand with this ID.
 func Name(id ID) string { return names[id] }
 
