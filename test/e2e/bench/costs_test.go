@@ -114,7 +114,7 @@ func transfer(ctx context.Context, client *harness.Client, body []byte) (time.Du
 	took := time.Since(began)
 	ds, a := client.Receive(ctx, harness.Receive{Topic: "large", Group: "g", Visibility: time.Hour, Multipart: true})
 	if len(ds) != 1 || len(ds[0].Body) != len(body) {
-		return 0, fmt.Errorf("receive: %d messages, status %d, %v", len(ds), a.Status, a.Err)
+		return 0, fmt.Errorf("receive: %d messages, %v", len(ds), a)
 	}
 	if a := client.Ack(ctx, "large", "g", ds[0].Receipt); a.Outcome != harness.OK {
 		return 0, fmt.Errorf("acknowledge: %v", a)
