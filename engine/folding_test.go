@@ -118,7 +118,7 @@ func foldingRun(t *testing.T, seed uint64, paged bool) bool {
 			}
 		case 7, 8, 9:
 			if len(receipts) > 0 {
-				return &proto.Settle{Topic: topic, Group: group, Op: oneOf(r, proto.Acknowledge, proto.Extend, proto.Release, proto.Route, proto.Reject, proto.Snooze),
+				return &proto.Settle{Topic: topic, Group: group, Op: oneOf(r, proto.Acknowledge, proto.Extend, proto.Release, proto.Route, proto.Reject, proto.Snooze, proto.Offer, proto.Interrupt),
 					Reason: oneOf(r, "no", "never"), Visibility: time.Duration(r.IntN(3)) * time.Second,
 					Receipts: []proto.Receipt{receipts[len(receipts)-1-r.IntN(min(len(receipts), 10))]}}
 			}

@@ -235,7 +235,7 @@ func TestHandoffIsNotAFailure(t *testing.T) {
 	g := group.Of(l.e.shard.Topics.ByName["t"]).ByName["g"]
 	for lease := g.Unacked.Find(0); lease.Handoffs() < limits.HandoffsMax; ds[0].Receipt.Epoch = lease.Epoch() {
 		g.Leases.HandOff(0, lease, l.now.Cluster)
-		g.Unacked.Apply(0, lease, lease.Deliver(life.Lease{Epoch: lease.Epoch(), Start: l.now.Cluster, Deadline: l.now.Cluster + 60_000}, true))
+		g.Unacked.Apply(0, lease, lease.Deliver(life.Lease{Epoch: lease.Epoch(), Start: l.now.Cluster, Deadline: l.now.Cluster + 60_000}, life.SuspectFrom))
 	}
 	want(t, "accepted beyond the limit", l.settle(proto.Settle{Op: proto.HandOff}, ds...).Count, int64(0))
 	_, got = l.take(1)

@@ -42,8 +42,11 @@ const bodyWithHead = 2 << 10
 const partHeadBytes = 320
 
 // deliver writes messages in the requested format, flushing as the buffer fills.
-func (x *exchange) deliver(f format, messages []proto.Delivery) *errs.Error {
-	n := 0
+func (x *exchange) deliver(o receiveOptions, messages []proto.Delivery) *errs.Error {
+	if o.confirmsSuspects {
+		x.offerSuspects(messages)
+	}
+	f, n := o.format, 0
 	size, buffered := int64(0), 0
 	for i := range messages {
 		// Skip a message that expired after it was leased.
@@ -302,8 +305,11 @@ func (m *messageWriter) appendHead(b []byte, d *proto.Delivery, eol string) []by
 	if d.Attempt > 0 {
 		line(wire.HeaderAttempt, strconv.FormatUint(uint64(d.Attempt), 10))
 	}
-	if d.Alone {
+	if d.Suspect {
 		line(wire.HeaderRunAlone, "true")
+	}
+	if d.ExpiredLeases > 0 {
+		line(wire.HeaderExpiredLeases, strconv.Itoa(int(d.ExpiredLeases)))
 	}
 	b = append(b, wire.HeaderTimestamp+": "...)
 	b = wire.AppendTime(b, d.PublishedAt)

@@ -111,6 +111,7 @@ paths:
         - {$ref: "#/components/parameters/visibility"}
         - {$ref: "#/components/parameters/maxConcurrency"}
         - {$ref: "#/components/parameters/worker"}
+        - {$ref: "#/components/parameters/confirmsSuspects"}
         - {$ref: "#/components/parameters/receiveDeployment"}
         - name: Vqs-Max-Messages
           in: header
@@ -142,6 +143,7 @@ paths:
         - {$ref: "#/components/parameters/visibility"}
         - {$ref: "#/components/parameters/maxConcurrency"}
         - {$ref: "#/components/parameters/worker"}
+        - {$ref: "#/components/parameters/confirmsSuspects"}
         - {$ref: "#/components/parameters/receiveDeployment"}
       responses:
         "200": {$ref: "#/components/responses/Delivered"}
@@ -210,6 +212,13 @@ paths:
           description: >-
             With 1, a release without a reason uses up no delivery, and does not raise the backoff.
             With Vqs-Experimental-Handoff too, it is a handoff with a delay, which keeps Tercet-Run-Alone.
+        - &interrupted
+          name: Tercet-Interrupted
+          in: header
+          schema: {type: integer, minimum: 0, maximum: 1, default: 0}
+          description: >-
+            With 1, a release says that the worker's stop has ended the handler. That uses up no delivery,
+            at most three times for a message, and not if maxDeliveries is 1.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/Extend"}}}
@@ -262,7 +271,7 @@ paths:
       operationId: changeVisibilityBatch
       summary: Extends or releases 1 to 100 leases.
       description: Needs the scope receive.
-      parameters: [*reject, *snooze]
+      parameters: [*reject, *snooze, *interrupted]
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/Leases", required: [visibilityTimeoutSeconds]}}}
@@ -338,6 +347,13 @@ components:
         The receiver's HOST/PID, for the console and message timelines: up to 100 ASCII letters, digits and `._-/`.
         Any other value is ignored. Without Vqs-Cursor-Fallback, a receive with this header gets 412 instead of creating
         an undeclared group that would replay acknowledged messages on a topic whose groups a manifest declares.
+    confirmsSuspects:
+      name: Tercet-Confirms-Suspects
+      in: header
+      schema: {type: integer, minimum: 0, maximum: 1, default: 0}
+      description: >-
+        With 1, the lease of a message with Tercet-Run-Alone counts neither as a delivery nor as an expired lease until the
+        receiver extends or ends it.
     maxConcurrency:
       name: Vqs-Max-Concurrency
       in: header
@@ -469,6 +485,7 @@ components:
           type: string
           enum: ["true"]
           description: Two of the message's leases have expired, or one and this is its last delivery. It may be what kills its workers.
+        Tercet-Expired-Leases: {type: string, pattern: "^[1-5]$", description: "The leases that have run out since the handler last returned, up to 5."}
         Vqs-Timestamp: {type: string, format: date-time}
         Vqs-Expires-At: {type: string, format: date-time}
     Extend:

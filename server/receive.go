@@ -29,6 +29,8 @@ type receiveOptions struct {
 	deployment  string
 	latest      bool
 	wait        int64
+	// confirmsSuspects is wire.HeaderConfirmsSuspects.
+	confirmsSuspects bool
 }
 
 type format uint8
@@ -65,6 +67,11 @@ func parseReceive(h http.Header, byID bool) (d receiveOptions, e *errs.Error) {
 	if e != nil {
 		return d, e
 	}
+	confirms, e := numberHeader(h, wire.HeaderConfirmsSuspects, 0, 1, 0)
+	if e != nil {
+		return d, e
+	}
+	d.confirmsSuspects = confirms == 1
 	d.deployment, e = deploymentHeader(h)
 	if e != nil {
 		return d, e

@@ -28,13 +28,13 @@ func (x *exchange) deliverWithinBudget(d receiveOptions, fetch func() ([]proto.D
 		}
 	}
 	if x.s.largeMemory == nil || size <= smallReplyBytes || x.Load.Bytes.Load()+size <= x.Load.BytesMax {
-		return x.deliver(d.format, messages)
+		return x.deliver(d, messages)
 	}
 	account := x.s.largeMemory.NewAccount("HTTP client " + x.R.RemoteAddr)
 	send := func(messages []proto.Delivery) *errs.Error {
 		account.AddUnread(size)
 		defer account.AddUnread(-size)
-		return x.deliver(d.format, messages)
+		return x.deliver(d, messages)
 	}
 	if account.TryAcquire(size) {
 		defer account.Release(size)

@@ -59,6 +59,9 @@ func (x *exchange) extend() *errs.Error {
 	if e == nil {
 		e = x.readSnooze(&settle)
 	}
+	if e == nil {
+		e = x.readInterrupted(&settle)
+	}
 	var accepted int64
 	if e == nil {
 		accepted, e = x.settle(settle)
@@ -139,6 +142,9 @@ func (x *exchange) extendMany() *errs.Error {
 	}
 	if e == nil {
 		e = x.readSnooze(&s)
+	}
+	if e == nil {
+		e = x.readInterrupted(&s)
 	}
 	if e != nil {
 		return e

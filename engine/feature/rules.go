@@ -70,6 +70,10 @@ type Rules struct {
 	KeepsFirstError           bool // a message keeps its first error text beside the last
 	HandOffHasDelay           bool // a handoff can wait before the next delivery
 	ReportsUndeliveredAndDue  bool // a group's description counts undelivered dead letters, and says if a retry is due
+
+	// Level 11.
+	ProvesCulprits        bool // expired leases are counted beyond two and reported, and a suspect's lease can be an offer
+	ForgivesInterruptions bool // a delivery that a worker's stop has ended is handed off, a few times
 }
 
 // RulesOf returns the rules of a level. The caller must not change them.
@@ -135,5 +139,8 @@ func resolve(level int) Rules {
 		KeepsFirstError:           level >= Level10,
 		HandOffHasDelay:           level >= Level10,
 		ReportsUndeliveredAndDue:  level >= Level10,
+
+		ProvesCulprits:        level >= Level11,
+		ForgivesInterruptions: level >= Level11,
 	}
 }

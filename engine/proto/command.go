@@ -113,7 +113,7 @@ func (c *Settle) AppendTo(b []byte) []byte {
 	b = append(b, byte(c.Op))
 	b = binary.AppendUvarint(b, seconds(c.Visibility))
 	b = codec.AppendBytes(b, c.Deployment)
-	if c.Op == Release || c.Op == Reject {
+	if c.Op == Release || c.Op == Reject || c.Op == Interrupt {
 		b = codec.AppendBytes(b, c.Reason)
 	}
 	if c.Op == AcknowledgeCoalesced {
@@ -226,7 +226,7 @@ func (v *SettleView) Parse(r *Reader) {
 	v.Op = SettleOp(r.Byte())
 	v.Visibility = int64(r.UpTo(visibilityLimit)) * 1000
 	v.Deployment = r.Bytes()
-	if v.Op == Release || v.Op == Reject {
+	if v.Op == Release || v.Op == Reject || v.Op == Interrupt {
 		v.Reason = r.Bytes()
 	}
 	if v.Op == AcknowledgeCoalesced {

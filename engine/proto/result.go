@@ -205,12 +205,15 @@ func appendDeliveries(b []byte, ds []Delivery) []byte {
 		b = codec.AppendVarint(b, d.PublishedAt)
 		b = codec.AppendVarint(b, d.ExpiresAt)
 		b = codec.AppendVarint(b, d.LeaseUntil)
-		b = append(b, Flags(d.Gone, d.Handoffs > 0, d.Alone, d.Attempt > 0))
+		b = append(b, Flags(d.Gone, d.Handoffs > 0, d.Suspect, d.Attempt > 0, d.ExpiredLeases > 0))
 		if d.Handoffs > 0 {
 			b = binary.AppendUvarint(b, uint64(d.Handoffs))
 		}
 		if d.Attempt > 0 {
 			b = binary.AppendUvarint(b, uint64(d.Attempt))
+		}
+		if d.ExpiredLeases > 0 {
+			b = append(b, d.ExpiredLeases)
 		}
 		b = codec.AppendBytes(b, d.ContentType)
 		b = binary.AppendUvarint(b, uint64(len(d.Headers)))
@@ -240,7 +243,7 @@ func (r *Reader) deliveries() []Delivery {
 	for range n {
 		d := Delivery{ID: r.MessageID(), Receipt: r.Receipt(), Stream: r.StreamID(), Count: uint32(r.UpTo(1<<32 - 1)),
 			PublishedAt: r.Varint(), ExpiresAt: r.Varint(), LeaseUntil: r.Varint()}
-		f := r.Flags(4)
+		f := r.Flags(5)
 		if f&2 != 0 {
 			d.Handoffs = uint16(r.UpTo(math.MaxUint16))
 			if d.Handoffs == 0 {
@@ -253,7 +256,13 @@ func (r *Reader) deliveries() []Delivery {
 				r.Fail()
 			}
 		}
-		d.Gone, d.Alone, d.ContentType = f&1 != 0, f&4 != 0, r.Text()
+		if f&16 != 0 {
+			d.ExpiredLeases = r.Byte()
+			if d.ExpiredLeases == 0 {
+				r.Fail()
+			}
+		}
+		d.Gone, d.Suspect, d.ContentType = f&1 != 0, f&4 != 0, r.Text()
 		if hs := r.Count(2); hs > 0 {
 			for range hs {
 				d.Headers = append(d.Headers, Header{Name: r.Text(), Value: r.Text()})

@@ -216,7 +216,7 @@ const (
 	AcknowledgeCoalesced SettleOp = 6
 	// HandOff ends the lease now, and the delivery counts towards neither MaxDeliveries nor the backoff. Result.Count is the number of
 	// handoffs accepted; beyond limits.HandoffsMax it is a Release. Below KeyLevel it is refused.
-	// From feature level 10, one with a Visibility is a Snooze that leaves Delivery.Alone as it is.
+	// From feature level 10, one with a Visibility is a Snooze that leaves Delivery.Suspect as it is.
 	HandOff SettleOp = 7
 	// Postpone is Release, except that it returns errs.ExtendPastExpiry and keeps the lease if the message would expire before its
 	// redelivery. It requires feature level 4.
@@ -228,6 +228,12 @@ const (
 	// Snooze is a HandOff after which the message waits for Visibility, and has no limit on its number. If the message would
 	// expire first, it becomes a dead letter as after a Release. It requires feature level 10.
 	Snooze SettleOp = 10
+	// Offer makes a new lease count neither as a delivery nor as an expired lease, until its holder extends or ends it. A worker that
+	// one suspect kills thus harms no other that it has received but not started. It requires feature level 11.
+	Offer SettleOp = 11
+	// Interrupt is a HandOff of a delivery that its worker's stop has ended. After limits.InterruptionsMax of them, and if MaxDeliveries
+	// is 1, it is a Release. It requires feature level 11.
+	Interrupt SettleOp = 12
 )
 
 // Receipt is a decoded receipt handle. It identifies one delivery of a message to a group.
@@ -333,9 +339,11 @@ type Delivery struct {
 	Count uint32
 	// Handoffs is the number of earlier deliveries that the consumer gave back without their counting as failed.
 	Handoffs uint16
-	// Alone is set if the message may be what kills its consumers: two of its leases have expired, or one and this is its last
+	// Suspect is set if the message may be what kills its consumers: two of its leases have expired, or one and this is its last
 	// delivery. It is never set below feature level 10.
-	Alone bool
+	Suspect bool
+	// ExpiredLeases counts the leases that have run out since the handler last returned. It is 0 below feature level 11.
+	ExpiredLeases uint8
 	// Attempt is 0 unless the message was redriven at feature level 10. It then counts the deliveries since, without handoffs.
 	Attempt uint32
 	// PublishedAt, ExpiresAt and LeaseUntil are Unix ms.

@@ -164,6 +164,10 @@ const (
 	KeyLookAheadMax = 4_000_000
 	// HandoffsMax bounds the handoffs of one message in one group. Further ones count as failed deliveries.
 	HandoffsMax = 10_000
+	// ExpiredLeasesMax is the number of expired leases in a row after which a worker makes a message a dead letter.
+	ExpiredLeasesMax = 5
+	// InterruptionsMax bounds the deliveries of one message that a worker's stop ends without their counting as failed.
+	InterruptionsMax = 3
 )
 
 // Delays.

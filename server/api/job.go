@@ -46,9 +46,21 @@ func (c *Client) Snooze(ctx context.Context, topic, group, receipt string, delay
 	return c.snooze(ctx, leasePath(topic, group, receipt), delay, http.Header{})
 }
 
-// HandOffFor is Snooze for a message that no handler has seen. One that has to run alone stays marked.
+// HandOffFor is Snooze for a message that no handler has seen. A suspect stays one.
 func (c *Client) HandOffFor(ctx context.Context, topic, group, receipt string, delay time.Duration) error {
 	return c.snooze(ctx, leasePath(topic, group, receipt), delay, http.Header{wire.HeaderHandoff: {"1"}})
+}
+
+// Interrupt releases a message whose handler the worker's stop has ended. The reason is recorded if that uses up a delivery.
+func (c *Client) Interrupt(ctx context.Context, topic, group, receipt, reason string) error {
+	body, err := json.Marshal(wire.Extend{Release: true, Reason: reason})
+	if err != nil {
+		return err
+	}
+	return c.json(ctx, request{
+		method: http.MethodPatch, path: leasePath(topic, group, receipt), body: body, copies: true,
+		header: http.Header{"Content-Type": {wire.MediaJSON}, wire.HeaderInterrupted: {"1"}},
+	}, nil)
 }
 
 func (c *Client) snooze(ctx context.Context, path string, delay time.Duration, header http.Header) error {

@@ -262,6 +262,8 @@ type ReceiveOptions struct {
 	Wait time.Duration
 	// Worker is the receiver's host and process, for the console.
 	Worker string
+	// ConfirmsSuspects promises to extend the lease of a suspect before its handler starts. Until then the lease counts for nothing.
+	ConfirmsSuspects bool
 	// Trace observes the receive's attempts. Unlike a trace in the context, it does not see the checks of a silent server.
 	Trace *httptrace.ClientTrace
 	// Left, if set, is called when the client leaves the receive's server as silent or unready. The receive goes on.
@@ -288,6 +290,9 @@ func (o *ReceiveOptions) header() http.Header {
 	}
 	if o.Worker != "" {
 		h["Tercet-Worker"] = []string{o.Worker}
+	}
+	if o.ConfirmsSuspects {
+		h[wire.HeaderConfirmsSuspects] = []string{"1"}
 	}
 	if o.Latest {
 		h[wire.HeaderCursorFallback] = []string{"latest"}

@@ -54,8 +54,8 @@ type Config struct {
 
 // Client is a connection to a cluster. It is safe for concurrent use.
 type Client struct {
-	// gate pauses all calls of Consume while one of them runs a message alone.
-	gate       worker.Gate
+	// suspects lets all calls of Consume run one suspect at a time.
+	suspects   worker.Suspects
 	api        *api.Client
 	batcher    *api.Batcher
 	durability api.Durability

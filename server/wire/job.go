@@ -3,6 +3,14 @@ package wire
 const (
 	// HeaderSnooze is "1" on a release that is no failure: it uses up no delivery, and does not raise the backoff.
 	HeaderSnooze = "Tercet-Snooze"
+	// HeaderInterrupted is "1" on the release of a delivery that its worker's stop has ended.
+	HeaderInterrupted = "Tercet-Interrupted"
+	// HeaderRunAlone marks the delivery of a suspect: a message that may be what kills its workers.
+	HeaderRunAlone = "Tercet-Run-Alone"
+	// HeaderExpiredLeases counts a delivered message's leases that have run out since its handler last returned.
+	HeaderExpiredLeases = "Tercet-Expired-Leases"
+	// HeaderConfirmsSuspects is "1" on the receive of a worker that extends a suspect's lease before it starts the handler.
+	HeaderConfirmsSuspects = "Tercet-Confirms-Suspects"
 	// HeaderAttempt is on the deliveries of a redriven message. It counts those since the redrive, without handoffs.
 	HeaderAttempt = "Tercet-Attempt"
 	// HeaderDuplicates, on the response to a batch in the compact framing, lists the positions of its duplicates,

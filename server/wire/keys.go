@@ -16,9 +16,6 @@ const (
 	HeaderHandoff      = "Vqs-Experimental-Handoff"
 	HeaderHandoffCount = "Vqs-Experimental-Handoff-Count"
 
-	// HeaderRunAlone marks a delivery whose message may be what kills its workers.
-	HeaderRunAlone = "Tercet-Run-Alone"
-
 	// HeaderHoldGroup asks for a new message to be leased to its publisher in the named group. HeaderHoldVisibility is the duration of that
 	// lease.
 	HeaderHoldGroup      = "Vqs-Hold-Consumer-Group"

@@ -8,11 +8,9 @@ import time
 import unittest
 import uuid
 from types import SimpleNamespace
-from unittest.mock import patch
 
 from support import http, receive, start, until
 from tercet_queue import Topic
-from tercet_queue.gate import Gate
 
 HEALTH_PORT = int(os.environ["FREE_PORT"])
 
@@ -24,26 +22,6 @@ def health():
 def await_state(topic, id, state):
     until(lambda: topic.status(id, "g").state == state)
     return topic.status(id, "g")
-
-
-class Patience(unittest.TestCase):
-    @patch("tercet_queue.gate.time")
-    def test_a_gate_rests_after_a_wait_in_vain_and_then_waits_longer(self, clock):
-        now, jobs = clock.monotonic, SimpleNamespace(running={1}, stuck=set)
-        gate, now.return_value = Gate([jobs]), 0
-        for seconds in 60, 120, 240:
-            now.return_value += 1
-            self.assertTrue(gate.close(60))
-            self.assertEqual(gate.wait, seconds)
-            gate.open(in_vain=True)
-            now.return_value += 3 * seconds - 1
-            self.assertFalse(gate.close(60))
-        jobs.running = set()
-        self.assertTrue(gate.close(60))
-        gate.open(in_vain=False)
-        jobs.running = {1}
-        self.assertTrue(gate.close(60))
-        self.assertEqual(gate.wait, 60)
 
 
 class WorkerCase(unittest.TestCase):
@@ -225,29 +203,38 @@ class Lifecycle(WorkerCase):
         next(line for line in worker.stderr if "name: g, keepGroup: test" in line)
         self.assertEqual(other.send(1), self.call().id)
 
-    def test_a_message_that_may_kill_its_worker_waits_for_other_types(self):
-        suspects, others = self.topic(deliveries=2), self.topic()
-        ids = suspects.send_batch(range(3))
-        headers = {
-            "Accept": "application/json",
-            "Vqs-Max-Messages": "3",
-            "Vqs-Visibility-Timeout-Seconds": "1",
-        }
-        http.post(f"/api/v3/topic/{suspects.name}/consumer/g", headers=headers)
-        groups = [f"/v1/topics/{t.name}/groups/g" for t in (suspects, others)]
-        http.post(groups[0] + "/pause").raise_for_status()
-        await_state(suspects, ids[0], "ready")
-        others.send(1)
+    def test_one_suspect_runs_at_a_time_among_all_types(self):
+        first, second = self.topic(deliveries=2), self.topic(deliveries=2)
+        ids = first.send(1), second.send(2)
+        headers = {"Accept": "application/json", "Vqs-Visibility-Timeout-Seconds": "1"}
+        for topic in first, second:
+            http.post(f"/api/v3/topic/{topic.name}/consumer/g", headers=headers)
+        group = f"/v1/topics/{second.name}/groups/g"
+        http.post(group + "/pause").raise_for_status()
         self.start(concurrency=4)
         call = self.call()
-        http.post(groups[0] + "/resume").raise_for_status()
-        until(lambda: http.get(groups[0]).json()["redelivered"] > 0)
-        for _ in ids:
-            call.socket.close()
-            call = self.call()
-            self.assertEqual([http.get(g).json()["inflight"] for g in groups], [1, 0])
+        http.post(group + "/resume").raise_for_status()
+        await_state(second, ids[1], "waiting")
+        self.assertEqual(second.send(3), self.call().id)
         call.socket.close()
-        self.assertEqual(others.send(2), self.call().id)
+        self.assertEqual(ids[1], self.call().id)
+
+    def test_an_interrupted_job_is_handed_back_after_its_cleanup(self):
+        for kind in "cleaning_thread", "cleaning_coroutine":
+            self.topics = {}
+            topic = self.topic(kind, deliveries=2)
+            id = topic.send(1)
+            worker = self.start(shutdown_timeout=0, health_port=HEALTH_PORT)
+            await_state(topic, id, "leased")
+            until(lambda: health().json()["running"])
+            worker.terminate()
+            cleanup = self.call()
+            self.assertEqual(topic.status(id, "g").state, "leased")
+            cleanup.socket.close()
+            self.assertEqual(worker.wait(60), 0)
+            status = topic.status(id, "g")
+            self.assertEqual(status.state, "ready")
+            self.assertFalse(status.last_error)
 
     def test_an_outage_does_not_fail_the_health_check(self):
         self.topic()

@@ -19,7 +19,7 @@ func (s *session) release(topic string, d harness.Delivery, body string, header 
 	s.ok("release", s.http.Do(s.t.Context(), "PATCH", "/api/v3/topic/"+topic+"/consumer/g/lease/"+d.Receipt, h, strings.NewReader(body)))
 }
 
-// populateLevel10 adds a cancelled lease, a snooze, a first error, a message that must run alone, and the dead letters of
+// populateLevel10 adds a cancelled lease, a snooze, a first error, a suspect, and the dead letters of
 // a group without settings, beside a group that keeps none.
 func (d *dataset) populateLevel10(s *session) {
 	x := d.expand
@@ -64,7 +64,7 @@ func (d *dataset) useLevel10(s *session) {
 
 	ds, a := s.http.Receive(s.t.Context(), harness.Receive{Topic: x("$fatal"), Group: "g", Visibility: time.Hour, Multipart: true})
 	if len(ds) != 1 || ds[0].Header.Get(wire.HeaderRunAlone) != "true" {
-		s.t.Errorf("want a message that runs alone: %+v, %v", ds, a)
+		s.t.Errorf("want a suspect: %+v, %v", ds, a)
 	}
 
 	s.drain(x("$unread"), "off", nil)

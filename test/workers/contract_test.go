@@ -52,7 +52,8 @@ type scenario struct {
 // scenarios run on a single node, which holds no election, so only their own faults can repeat a message. The longest come first.
 var scenarios = []scenario{
 	{"silent-node", silentNode},
-	{"suspect-yields", suspectYields},
+	{"proven-culprit", provenCulprit},
+	{"one-suspect", oneSuspect},
 	{"bad-responses", badResponses},
 	{"long-handler", longHandler},
 	{"lost-lease", lostLease},
@@ -61,7 +62,7 @@ var scenarios = []scenario{
 	{"redriven-job", redrivenJob},
 	{"killed-worker", killedWorker},
 	{"killing-job", killingJob},
-	{"suspect-waits", suspectWaits},
+	{"last-delivery", lastDelivery},
 	{"drain", drain},
 	{"concurrency", concurrency},
 	{"failures", failures},
@@ -71,6 +72,7 @@ var scenarios = []scenario{
 	{"stop-during-receive", stopDuringReceive},
 	{"coalesced", coalesced},
 	{"shutdown-timeout", shutdownTimeout},
+	{"interrupted-only-delivery", interruptedOnlyDelivery},
 	{"broken-node", brokenNode},
 	{"retried-send", retriedSend},
 	{"renamed-handler", renamedHandler},

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -134,7 +135,7 @@ func coalesced(r *rig) {
 	r.awaitEmpty()
 }
 
-// After the shutdown timeout the worker exits, and another can take the message at once.
+// After the shutdown timeout the worker exits, and another can take the message at once. That uses up no delivery.
 func shutdownTimeout(r *rig) {
 	r.intercept(func(q *request) {
 		if q.op == opRelease && q.seconds != 0 {
@@ -147,6 +148,19 @@ func shutdownTimeout(r *rig) {
 	r.stop(worker)
 	await(r, "the end of the handler", c.ended)
 	r.awaitState(id, "ready")
+	r.startWorker(settings{})
+	r.complete(id, 1)
+}
+
+// A job that must run at most once becomes a dead letter when a stop interrupts it.
+func interruptedOnlyDelivery(r *rig) {
+	r.setGroup(api.Settings{"maxDeliveries": 1})
+	worker, id := r.startWorker(settings{shutdownSeconds: 1}), r.publish(0)
+	r.expect(id, 1)
+	r.stop(worker)
+	if got := r.awaitState(id, "parked").LastError; !strings.Contains(got, "the worker stopped before the handler finished") {
+		r.Errorf("the error is %q", got)
+	}
 }
 
 // A message whose response is on its way at SIGTERM does not stay leased, and keeps its only delivery.

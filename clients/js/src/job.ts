@@ -1,6 +1,6 @@
 // Runs a handler for one leased message, and decides how the lease ends.
 import { randomInt } from "node:crypto";
-import { wasCancelled } from "./cancelled.js";
+import { Interruption, wasCancelled } from "./cancelled.js";
 import { describe } from "./describe.js";
 import { isFinal } from "./final.js";
 import { field, storedHeaders } from "./frames.js";
@@ -25,6 +25,10 @@ export async function runJob(
   } catch (error) {
     if (wasCancelled(cancel.signal)) return () => lease.release(0, ""); // this frees its key, and retries nothing
     if (isSnooze(error)) return () => lease.snooze(error.seconds);
+    if (cancel.signal.reason instanceof Interruption && !isFinal(error)) {
+      console.warn(`tercet: the stop has interrupted message ${metadata.messageId}`);
+      return () => lease.interrupt(cancel.signal.reason.message);
+    }
     console.error(`tercet: delivery ${metadata.deliveryCount} of message ${metadata.messageId} failed:`, error);
     const interrupted = cancel.signal.aborted && cancel.signal.reason.name !== "TimeoutError";
     const retry = interrupted ? { afterSeconds: 0 } : chooseRetry(handler, message, error);
@@ -33,19 +37,23 @@ export async function runJob(
   return lease.acknowledge;
 }
 
-/**
- * By default, the delay starts at a second and doubles up to five minutes. It is shortened at random by up to a quarter, so that
- * messages that fail together do not return together. A redrive starts it again.
- */
-function chooseRetry({ options }: Handler, { metadata, head }: Delivery, error: unknown): Retry {
+function chooseRetry({ options }: Handler, message: Delivery, error: unknown): Retry {
   try {
-    const { acknowledge, afterSeconds } = Object(isFinal(error) ? undefined : options.retry?.(error, metadata));
+    const { acknowledge, afterSeconds } = Object(isFinal(error) ? undefined : options.retry?.(error, message.metadata));
     if (acknowledge === true) return { acknowledge };
     if (afterSeconds >= 0) return { afterSeconds };
   } catch (failure) {
     console.error("tercet: the retry function failed:", failure);
   }
+  return { afterSeconds: backoffSeconds(message) };
+}
+
+/**
+ * By default, the delay starts at a second and doubles up to five minutes. It is shortened at random by up to a quarter, so that
+ * messages that fail together do not return together. A redrive starts it again.
+ */
+export function backoffSeconds({ metadata, head }: Delivery): number {
   const attempt = Number(field(head, "Tercet-Attempt: ") ?? metadata.deliveryCount);
   const seconds = Math.min(2 ** (attempt - 1), 300);
-  return { afterSeconds: seconds - randomInt((seconds >> 2) + 1) };
+  return seconds - randomInt((seconds >> 2) + 1);
 }

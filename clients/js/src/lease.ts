@@ -21,7 +21,13 @@ export type Lease = {
   release: (afterSeconds: number, reason: string, final?: boolean) => Promise<void>;
   snooze: (seconds: number) => Promise<void>;
   /** Hands the message off, or else releases it, which uses up a delivery. */
-  giveBack: (afterSeconds?: number) => Promise<void>;
+  giveBack: () => Promise<void>;
+  /** Hands the message off with a delay. If that fails, its lease runs out. */
+  postpone: (seconds: number) => Promise<void>;
+  /** Releases a message whose handler the worker's stop has ended. */
+  interrupt: (reason: string) => Promise<void>;
+  /** Renews a suspect's lease, which counts against it from then on. It reports whether the handler may start. */
+  confirm: () => Promise<boolean>;
   /** Reports whether the message was handed off. If not, the lease is still held. */
   handOff: () => Promise<boolean>;
   isLost: () => boolean;
@@ -64,8 +70,19 @@ export function hold(group: Group, message: Message): Lease {
     release: (seconds, reason, final = false) =>
       end(lease, async () => forget(lease, await extend(route, group, message, seconds, { reason, final }))),
     snooze: (seconds) => end(lease, async () => forget(lease, await snooze(route, group, message, seconds))),
-    giveBack: (afterSeconds = 0) => end(lease, () => giveBack(lease, afterSeconds)),
-    handOff: () => tryHandOff(lease, 0),
+    giveBack: () => end(lease, giveBack),
+    postpone: (seconds) =>
+      end(lease, async () => {
+        forget(lease, undefined); // a renewal would confirm a suspect
+        await handOff(group, message.receipt, seconds);
+      }),
+    interrupt: (reason) =>
+      end(lease, async () => forget(lease, await extend(route, group, message, 0, { reason, interrupted: true }))),
+    confirm: async () => {
+      const failure = await extend(route, group, message, group.leaseSeconds);
+      return !failure || failure.code === "extend_past_expiry";
+    },
+    handOff: () => tryHandOff(lease),
     isLost: () => lease.lost,
   };
 }
@@ -79,13 +96,13 @@ function end(lease: Held, request: (lease: Held) => Promise<void>): Promise<void
   return lease.ended;
 }
 
-async function giveBack(lease: Held, afterSeconds: number): Promise<void> {
-  const done = await tryHandOff(lease, afterSeconds);
-  if (!done) forget(lease, await extend(route, lease.group, lease.message, afterSeconds, { reason: "" }));
+async function giveBack(lease: Held): Promise<void> {
+  const done = await tryHandOff(lease);
+  if (!done) forget(lease, await extend(route, lease.group, lease.message, 0, { reason: "" }));
 }
 
-async function tryHandOff(lease: Held, afterSeconds: number): Promise<boolean> {
-  const done = await handOff(lease.group, lease.message.receipt, afterSeconds);
+async function tryHandOff(lease: Held): Promise<boolean> {
+  const done = await handOff(lease.group, lease.message.receipt, 0);
   if (done) forget(lease, undefined);
   return done;
 }

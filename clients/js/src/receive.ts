@@ -3,6 +3,7 @@ import { hostname } from "node:os";
 import { poll, topicPath } from "./client.js";
 import { BATCH_MAX, BATCH_TYPE, field, readFrames } from "./frames.js";
 import { CAN_HALF_CLOSE } from "./http.js";
+import { SUSPECT_FROM } from "./suspects.js";
 
 /** The fields of @vercel/queue's metadata, so that the same handler serves a worker and a pushed route. */
 export type Metadata = {
@@ -15,7 +16,7 @@ export type Metadata = {
   region: string;
 };
 export type Message = { receipt: string; body: Buffer; metadata: Metadata };
-export type Delivery = Message & { head: string; alone: boolean };
+export type Delivery = Message & { head: string; handoffs: number; expiredLeases: number; suspect: boolean };
 export type Group = { topic: string; name: string; leaseSeconds: number; deploymentId: string | undefined; start?: string | undefined };
 
 export const WAIT_SECONDS = CAN_HALF_CLOSE ? 10 : 2;
@@ -41,6 +42,7 @@ export function receive(group: Group, { count, waitSeconds, stop, onLeft }: Poll
   const headers = {
     Accept: BATCH_TYPE,
     "Tercet-Worker": (workerName ??= `${hostname().replace(/[^\w.-]/g, "-").slice(0, 80)}/${process.pid}`),
+    "Tercet-Confirms-Suspects": 1,
     "Vqs-Max-Messages": Math.min(count, BATCH_MAX),
     "Vqs-Visibility-Timeout-Seconds": group.leaseSeconds,
     "Vqs-Deployment-Id": group.deploymentId,
@@ -63,8 +65,10 @@ function toDelivery(group: Group, head: string, body: Buffer): Delivery {
     consumerGroup: group.name,
     region: "iad1",
   };
-  const alone = field(head, "Tercet-Run-Alone: ") !== undefined;
-  return { receipt: required(head, "Vqs-Receipt-Handle: "), body, metadata, head, alone };
+  const suspect = field(head, "Tercet-Run-Alone: ") !== undefined;
+  // Feature level 10 has no count.
+  const expiredLeases = Number(field(head, "Tercet-Expired-Leases: ") ?? (suspect ? SUSPECT_FROM : 0));
+  return { receipt: required(head, "Vqs-Receipt-Handle: "), body, metadata, head, handoffs, expiredLeases, suspect };
 }
 
 function required(head: string, label: string): string {

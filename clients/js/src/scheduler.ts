@@ -11,24 +11,23 @@
 // A worker that receives ahead reserves no slots for a group with a backlog while its jobs are quick. It keeps a buffer
 // of as many messages as it has just finished, so that no slot waits for a receive. What stays there is handed back.
 //
-// A message whose leases keep expiring may be what kills its workers, so it runs alone. The worker ends its polls, hands
-// back every other message that has not started, and waits for the running ones. If they outlast its patience, it hands
-// that message back with a delay, and receives again.
+// A worker holds one suspect at a time, beside its other jobs. It hands back further ones with a delay.
 import { setMaxListeners } from "node:events";
 import { BUFFERED_MAX_MS, Completions } from "./ahead.js";
 import { isUntrusted } from "./ca.js";
+import { Interruption } from "./cancelled.js";
 import { directNodes, origins, TercetError } from "./client.js";
 import { GROUP_LIMITS } from "./codes.js";
 import { nodeURLs } from "./config.js";
 import { BATCH_MAX } from "./frames.js";
 import { within } from "./handler.js";
 import type { Handler } from "./handler.js";
-import { runJob } from "./job.js";
+import { backoffSeconds, runJob } from "./job.js";
 import { hold } from "./lease.js";
 import type { Lease } from "./lease.js";
-import { firstWaitSeconds, Patience } from "./patience.js";
 import { receive, WAIT_SECONDS } from "./receive.js";
 import type { Delivery, Group } from "./receive.js";
+import { CULPRIT_FROM, CULPRIT_REASON, mayRunTogether, postponeSeconds } from "./suspects.js";
 
 const REJECTED = ["unauthorized", "forbidden", "invalid_name", "invalid_header"];
 /** The receives that a group with a backlog has in flight. */
@@ -82,16 +81,12 @@ export class Scheduler {
   readonly stopped: AbortSignal = this.stopping.signal;
   /** Ends the long polls of the idle groups. It stays aborted while the worker is busy. */
   private idlePolls = newController();
-  /** Ends the other receives. */
-  private receives = newController();
-  /** The job that runs alone, or waits for that. */
-  private alone: Job | undefined;
-  private aloneTimer: ReturnType<typeof setTimeout> | undefined;
-  private readonly patience = new Patience();
   private fullTicks = 0;
   private fullTimer: ReturnType<typeof setTimeout> | undefined;
   /** The jobs whose leases have not ended. */
   private readonly jobs = new Set<Job>();
+  /** Those of them that have had expired leases, and may run. */
+  private readonly doubtful = new Set<Job>();
   private readonly waiting: Job[] = [];
   /** The nodes whose certificates were refused. It is unset once any node has responded. */
   private untrusted: Set<string> | undefined = new Set();
@@ -126,12 +121,12 @@ export class Scheduler {
     await stopped;
     signal?.removeEventListener("abort", stop);
 
-    // Wait for the handlers, then cancel them, and at last release the messages of those that ignore it.
-    const reason = new Error("the worker stopped before the handler finished");
+    // Wait for the handlers, then cancel them, and at last hand back the messages of those that ignore it.
+    const reason = new Interruption();
     await within(shutdownSeconds, drained);
     this.jobs.forEach(({ lease }) => lease.cancel.abort(reason));
     await within(2, drained);
-    this.jobs.forEach((job) => this.end(job, job.lease.release(0, reason.message)));
+    this.jobs.forEach((job) => this.end(job, job.lease.interrupt(reason.message)));
     await within(5, drained);
     if (this.failure) throw this.failure;
   }
@@ -148,11 +143,9 @@ export class Scheduler {
     this.failure = failure;
     this.health.status = "stopping";
     this.stopping.abort();
-    this.receives.abort();
     this.idlePolls.abort();
     clearTimeout(this.fullTimer);
     clearTimeout(this.bufferTimer);
-    clearTimeout(this.aloneTimer);
     this.planSoon();
   }
 
@@ -170,7 +163,6 @@ export class Scheduler {
       if (this.jobs.size === 0 && !this.isPolling()) this.onDrained();
       return;
     }
-    if (this.isolate()) return;
     this.startWaiting();
     const alone = this.sources.length === 1;
     const busy = this.idlePolls.signal.aborted;
@@ -208,53 +200,6 @@ export class Scheduler {
     return this.leftPolls > 0 || this.sources.some((source) => source.receives > 0);
   }
 
-  /** Makes room for a job that has to run alone, and starts it. It returns false if there is none. */
-  private isolate(): boolean {
-    if (this.alone && !this.jobs.has(this.alone)) {
-      this.alone = undefined;
-      this.receives = newController();
-      this.idlePolls = newController();
-    }
-    const job = (this.alone ??= this.chooseAlone());
-    if (!job) return false;
-    job.kept = true;
-    this.receives.abort();
-    this.idlePolls.abort();
-    this.handBackWaiting(() => true);
-    if (this.waiting.includes(job) && this.jobs.size === this.waiting.length && !this.isPolling() && this.free > 0) {
-      clearTimeout(this.aloneTimer);
-      this.patience.succeeded();
-      job.source.waiting--;
-      this.startAll(this.waiting.splice(this.waiting.indexOf(job), 1));
-    }
-    return true;
-  }
-
-  /** Begins the wait of a job that has to run alone. While the worker rests from waiting, it postpones them all. */
-  private chooseAlone(): Job | undefined {
-    for (const job of this.waiting.filter(({ message }) => message.alone)) {
-      const seconds = this.patience.limit(job.source.group.leaseSeconds, this.health.running > this.health.stuck);
-      if (seconds === 0) {
-        this.postpone(job);
-        continue;
-      }
-      this.aloneTimer = setTimeout(() => {
-        this.patience.waitedInVain(seconds);
-        this.postpone(job);
-      }, seconds * 1000);
-      return job;
-    }
-    return undefined;
-  }
-
-  /** Hands back a waiting job with a delay, without which this worker would receive it again at once. */
-  private postpone(job: Job): void {
-    this.waiting.splice(this.waiting.indexOf(job), 1);
-    job.source.waiting--;
-    job.source.used--;
-    this.end(job, job.lease.giveBack(firstWaitSeconds(job.source.group.leaseSeconds)));
-  }
-
   /** Receives for the groups with a backlog, in turns. It returns false if no job has just finished. */
   private fillBuffer(): boolean {
     const size = this.sources.reduce((sum, source) => sum + source.completions.recent(), 0);
@@ -277,11 +222,11 @@ export class Scheduler {
 
   private async receiveAhead(source: Source, count: number): Promise<void> {
     source.ahead += count;
-    const messages = await this.receive(source, count, false, this.receives.signal);
+    const jobs = this.admit(source, await this.receive(source, count, false, this.stopped));
     source.ahead -= count;
-    source.used += messages.length;
+    source.used += jobs.length;
     const bufferedAt = performance.now();
-    for (const message of messages) this.enqueue(Object.assign(this.newJob(source, message), { bufferedAt }));
+    for (const job of jobs) this.enqueue(Object.assign(job, { bufferedAt }));
     if (!this.stopped.aborted) this.bufferTimer ??= setTimeout(() => this.expireBuffer(), BUFFERED_MAX_MS);
     this.planSoon();
   }
@@ -322,12 +267,11 @@ export class Scheduler {
     this.free -= reserved;
     source.used += count;
     source.polls++;
-    const messages = await this.receive(source, count, wait, reserved ? this.receives.signal : this.idlePolls.signal);
+    const jobs = this.admit(source, await this.receive(source, count, wait, reserved ? this.stopped : this.idlePolls.signal));
     this.free += reserved;
-    source.used -= count - messages.length;
+    source.used -= count - jobs.length;
     source.polls--;
-    const jobs = messages.map((message) => this.newJob(source, message));
-    if (reserved && !this.alone && !messages.some(({ alone }) => alone)) this.startAll(jobs);
+    if (reserved) this.startAll(jobs);
     else jobs.forEach((job) => this.enqueue(job));
     this.planSoon();
   }
@@ -364,7 +308,7 @@ export class Scheduler {
   /** A new poll has taken over this one's slots, so what it still brings is handed back. */
   private async readOn(source: Source, late: Promise<Delivery[]>): Promise<void> {
     this.leftPolls++;
-    for (const message of await late.catch(() => [])) void this.handBack(this.newJob(source, message));
+    for (const job of this.admit(source, await late.catch(() => []))) void this.handBack(job);
     this.leftPolls--;
     this.planSoon();
   }
@@ -373,7 +317,7 @@ export class Scheduler {
   private async handBack(job: Job): Promise<void> {
     const done = await job.lease.handOff();
     if (done) {
-      this.jobs.delete(job);
+      this.forget(job);
     } else {
       job.kept = true;
       job.source.used++;
@@ -382,10 +326,30 @@ export class Scheduler {
     this.planSoon();
   }
 
-  private newJob(source: Source, message: Delivery): Job {
-    const job = { source, message, lease: hold(source.group, message), kept: false, bufferedAt: Infinity };
-    this.jobs.add(job);
-    return job;
+  /** Holds the leases of received messages, and returns the jobs that may run. It ends the leases of the others. */
+  private admit(source: Source, messages: Delivery[]): Job[] {
+    const admitted: Job[] = [];
+    for (const message of messages) {
+      const job = { source, message, lease: hold(source.group, message), kept: false, bufferedAt: Infinity };
+      this.jobs.add(job);
+      if (message.expiredLeases === 0) {
+        admitted.push(job);
+      } else if (message.expiredLeases >= CULPRIT_FROM) {
+        console.error(`tercet: message ${message.metadata.messageId} failed: ${CULPRIT_REASON}`);
+        this.end(job, job.lease.release(backoffSeconds(message), CULPRIT_REASON, true));
+      } else if ([...this.doubtful].every((other) => mayRunTogether(message, other.message))) {
+        this.doubtful.add(job);
+        admitted.push(job);
+      } else {
+        this.end(job, job.lease.postpone(postponeSeconds(message)));
+      }
+    }
+    return admitted;
+  }
+
+  private forget(job: Job): void {
+    this.jobs.delete(job);
+    this.doubtful.delete(job);
   }
 
   private enqueue(job: Job): void {
@@ -430,7 +394,10 @@ export class Scheduler {
 
   private async start(job: Job): Promise<void> {
     const { source, message, lease } = job;
-    if (this.health.status === "stopping" || lease.isLost()) {
+    const refused = message.suspect && !(await lease.confirm());
+    if (refused) {
+      this.end(job, lease.postpone(postponeSeconds(message)));
+    } else if (this.health.status === "stopping" || lease.isLost()) {
       this.end(job, lease.giveBack());
     } else {
       let stuck: Promise<unknown> | undefined;
@@ -449,7 +416,7 @@ export class Scheduler {
 
   private end(job: Job, leaseEnded: Promise<void>): void {
     void leaseEnded.then(() => {
-      this.jobs.delete(job);
+      this.forget(job);
       this.resume(job.source); // the group may have been at its limit of leases
     });
   }

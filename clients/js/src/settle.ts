@@ -7,8 +7,11 @@ import type { Group, Message } from "./receive.js";
 import { retry } from "./retry.js";
 
 export type Failure = { receiptHandle: string; code: string; error: string };
-/** Why a delivery has failed. With `final`, the message becomes a dead letter if its group keeps them. */
-export type Release = { reason: string; final?: boolean };
+/**
+ * Why a delivery has failed. With `final`, the message becomes a dead letter if its group keeps them.
+ * With `interrupted`, the worker's stop has ended it, which the cluster forgives a few times.
+ */
+export type Release = { reason: string; final?: boolean; interrupted?: boolean };
 type Fields = Partial<Release> & { visibilityTimeoutSeconds?: number; release?: boolean; snooze?: boolean };
 export type Leased = Omit<Message, "body">;
 /** How the requests travel. It is asked before each attempt. */
@@ -19,8 +22,8 @@ export type Route = () => Pick<ApiRequest, "exchange" | "nodes">;
  * silent node early enough to reach another.
  */
 export async function change(route: Route, group: Group, action: string, messages: Leased[], given: Fields = {}): Promise<Failure[]> {
-  const { final, snooze, ...fields } = given;
-  const headers = final ? { "Tercet-Reject": 1 } : snooze ? { "Tercet-Snooze": 1 } : {};
+  const { final, snooze, interrupted, ...fields } = given;
+  const headers = final ? { "Tercet-Reject": 1 } : snooze ? { "Tercet-Snooze": 1 } : interrupted ? { "Tercet-Interrupted": 1 } : {};
   const receiptHandles = messages.map(({ receipt }) => receipt);
   const body = JSON.stringify({ receiptHandles, ...fields });
   try {
@@ -59,7 +62,7 @@ const LEASE_ENDED: unknown[] = ["message_not_found", "not_in_flight", "lease_exp
 /**
  * Gives back a message that no handler has seen, and reports whether its lease has ended. The gateway has no handoffs.
  * Unlike a release, a handoff does not count towards the group's maxDeliveries. Unlike a snooze, one with a delay
- * leaves a message marked to run alone.
+ * leaves a suspect marked.
  */
 export function handOff(group: Group, receipt: string, afterSeconds: number): Promise<boolean> {
   const request = handOffRequest(groupPath(group), receipt, afterSeconds);

@@ -52,7 +52,8 @@ type grantRecord struct {
 	stream                       proto.StreamID
 	count, attempt               uint32
 	handoffs                     uint16
-	alone                        bool
+	suspect                      bool
+	expiredLeases                uint8
 	published, expires, leasedTo int64
 }
 
@@ -83,7 +84,7 @@ func (o *Outcome) set(r *proto.Result) {
 		m.grants = make([]grantRecord, len(r.Deliveries))
 		for i := range r.Deliveries {
 			d := &r.Deliveries[i]
-			m.grants[i] = grantRecord{id: d.ID, receipt: d.Receipt, stream: d.Stream, count: d.Count, attempt: d.Attempt, handoffs: d.Handoffs, alone: d.Alone, published: d.PublishedAt, expires: d.ExpiresAt, leasedTo: d.LeaseUntil}
+			m.grants[i] = grantRecord{id: d.ID, receipt: d.Receipt, stream: d.Stream, count: d.Count, attempt: d.Attempt, handoffs: d.Handoffs, suspect: d.Suspect, expiredLeases: d.ExpiredLeases, published: d.PublishedAt, expires: d.ExpiresAt, leasedTo: d.LeaseUntil}
 		}
 	}
 	o.more = m
@@ -116,7 +117,7 @@ func (o *Outcome) Result() proto.Result {
 		r.Deliveries = make([]proto.Delivery, len(o.more.grants))
 		for i := range o.more.grants {
 			g := &o.more.grants[i]
-			r.Deliveries[i] = proto.Delivery{ID: g.id, Receipt: g.receipt, Stream: g.stream, Count: g.count, Attempt: g.attempt, Handoffs: g.handoffs, Alone: g.alone, PublishedAt: g.published, ExpiresAt: g.expires, LeaseUntil: g.leasedTo}
+			r.Deliveries[i] = proto.Delivery{ID: g.id, Receipt: g.receipt, Stream: g.stream, Count: g.count, Attempt: g.attempt, Handoffs: g.handoffs, Suspect: g.suspect, ExpiredLeases: g.expiredLeases, PublishedAt: g.published, ExpiresAt: g.expires, LeaseUntil: g.leasedTo}
 		}
 	}
 	return r

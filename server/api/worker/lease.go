@@ -19,6 +19,9 @@ var ErrLeaseLost = errors.New("tercet: lease lost")
 // ErrCancelled is the cause of a handler's context when its message was cancelled in the group.
 var ErrCancelled = errors.New("tercet: the message was cancelled")
 
+// ErrInterrupted marks the error of a handler that its caller has ended before the shutdown timeout.
+var ErrInterrupted = errors.New("interrupted")
+
 // renewalIntervalMax bounds the time between renewals, by which a worker learns of a cancellation.
 const renewalIntervalMax = 5 * time.Second
 
@@ -30,12 +33,14 @@ func (r *run) process(handlers context.Context, m *api.Delivery) {
 	ctx, cancel := context.WithCancelCause(handlers)
 	defer cancel(nil)
 	stopRenewing := r.keepLease(detached, m, cancel)
-	r.Gate.handlers.Add(1)
 	failure := r.handle(ctx, m)
-	r.Gate.handlers.Add(-1)
 	err := stopRenewing()
 	if failure == nil && !hasCode(err, errs.Cancelled) {
-		r.acks.add(detached, m.Receipt)
+		if recordOf(m).expired > 0 { // the next suspect must not start before this lease has ended
+			r.acks.send(detached, []string{m.Receipt})
+		} else {
+			r.acks.add(detached, m.Receipt)
+		}
 		return
 	}
 	defer r.endLeases(1)
@@ -50,8 +55,9 @@ func (r *run) process(handlers context.Context, m *api.Delivery) {
 		if err = r.Client.Snooze(detached, r.Topic, r.Group, m.Receipt, snooze.Delay); hasCode(err, errs.Unsupported) {
 			err = r.fail(detached, m, snooze.Delay, fmt.Errorf("%w, which counts as a failure: %w", snooze, err))
 		}
-	case handlers.Err() != nil: // the shutdown has cancelled the handler, so another consumer can take over at once
-		err = r.fail(detached, m, 0, failure)
+	case (handlers.Err() != nil || errors.Is(failure, ErrInterrupted)) && !errors.Is(failure, api.ErrFinal):
+		r.Log.Warn("tercet: the stop has interrupted a handler", "id", m.ID, "error", failure)
+		err = r.Client.Interrupt(detached, r.Topic, r.Group, m.Receipt, reasonOf(fmt.Errorf("the worker stopped before the handler finished: %w", failure)))
 	default:
 		err = r.fail(detached, m, r.RetryDelay(m, failure), failure)
 	}
@@ -63,8 +69,7 @@ func (r *run) process(handlers context.Context, m *api.Delivery) {
 // fail releases a message for a retry after the delay, or rejects it if the failure is final.
 func (w *Worker) fail(ctx context.Context, m *api.Delivery, delay time.Duration, failure error) error {
 	w.Log.Warn("tercet: handler failed", "id", m.ID, "attempt", Attempts(m), "error", failure)
-	reason := failure.Error()
-	reason = strings.ToValidUTF8(reason[:min(len(reason), limits.ReasonBytesMax)], "")
+	reason := reasonOf(failure)
 	return withinExpiry(m, delay, func(delay time.Duration) error {
 		if !errors.Is(failure, api.ErrFinal) {
 			return w.Client.Release(ctx, w.Topic, w.Group, m.Receipt, delay, reason)
@@ -77,40 +82,14 @@ func (w *Worker) fail(ctx context.Context, m *api.Delivery, delay time.Duration,
 	})
 }
 
-// awaitTurn renews a message's lease until turn ends, but no longer than wait. It reports whether its handler may then
-// start with a whole lease.
-func (w *Worker) awaitTurn(ctx, turn context.Context, wait time.Duration, m *api.Delivery) bool {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	stopRenewing := w.keepLease(ctx, m, cancel)
-	select {
-	case <-turn.Done():
-	case <-time.After(wait):
-	case <-ctx.Done():
-	}
-	err := stopRenewing()
-	if err != nil || ctx.Err() != nil || turn.Err() == nil {
-		return false
-	}
-	return !leaseRefused(w.extend(ctx, m))
+func reasonOf(failure error) string {
+	reason := failure.Error()
+	return strings.ToValidUTF8(reason[:min(len(reason), limits.ReasonBytesMax)], "")
 }
 
 // giveBack returns a message whose handler has not started.
 func (w *Worker) giveBack(ctx context.Context, m *api.Delivery) {
 	if err := w.Client.HandOff(ctx, w.Topic, w.Group, m.Receipt); err != nil {
-		w.Log.Warn("tercet: an unstarted message stays hidden until its lease expires", "id", m.ID, "error", err)
-	}
-}
-
-// postpone returns a message that cannot run alone now. Unless stop has ended, it gets a delay, without which this
-// worker would receive it again at once.
-func (w *Worker) postpone(stop context.Context, m *api.Delivery) {
-	ctx := context.WithoutCancel(stop)
-	if stop.Err() != nil {
-		w.giveBack(ctx, m)
-		return
-	}
-	if err := w.Client.HandOffFor(ctx, w.Topic, w.Group, m.Receipt, w.firstWait()); err != nil {
 		w.Log.Warn("tercet: an unstarted message stays hidden until its lease expires", "id", m.ID, "error", err)
 	}
 }

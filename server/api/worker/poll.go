@@ -36,9 +36,7 @@ func (r *run) poll(stop context.Context, n int) ([]*api.Delivery, error) {
 	for {
 		ended, leave := context.WithCancel(stop)
 		results, left := make(chan result), make(chan struct{})
-		r.Gate.add(1)
 		r.running.Go(func() {
-			defer r.Gate.add(-1)
 			defer leave()
 			messages, err := r.pollUntil(ended, n, sync.OnceFunc(func() { close(left) }))
 			select {
@@ -88,7 +86,8 @@ func (w *Worker) pollUntil(stop context.Context, n int, left func()) ([]*api.Del
 		syncutil.Sleep(ctx, pollEndTimeout)
 	})()
 	response, err := w.Client.Receive(ctx, w.Topic, w.Group, api.ReceiveOptions{
-		Max: n, Visibility: w.Lease, Wait: pollWait, Latest: w.Latest, Earliest: w.Earliest, Worker: processName(), Left: left,
+		Max: n, Visibility: w.Lease, Wait: pollWait, Latest: w.Latest, Earliest: w.Earliest, Left: left,
+		Worker: processName(), ConfirmsSuspects: true,
 		Trace: &httptrace.ClientTrace{
 			GetConn: func(string) {
 				if stop.Err() != nil {

@@ -41,8 +41,8 @@ type Worker struct {
 	Topic, Group string
 	// Latest makes a new group skip the stored messages, and Earliest run them even if another group has finished them.
 	Latest, Earliest bool
-	// Gate is shared by the workers that must pause while one of them runs a message alone.
-	Gate        *Gate
+	// Suspects is shared by the workers of one process.
+	Suspects    *Suspects
 	Concurrency int
 	Lease       time.Duration
 	// ShutdownTimeout is how long handlers may continue after the worker has stopped receiving.
@@ -57,9 +57,11 @@ type Worker struct {
 }
 
 // Attempts counts a message's deliveries without its snoozes and handoffs, which a limit on attempts must not count.
-func Attempts(m *api.Delivery) int {
-	handoffs, _ := strconv.Atoi(m.Header.Get(wire.HeaderHandoffCount)) // without the header there were none
-	return max(int(m.Count)-handoffs, 1)
+func Attempts(m *api.Delivery) int { return max(int(m.Count)-handoffs(m), 1) }
+
+func handoffs(m *api.Delivery) int {
+	n, _ := strconv.Atoi(m.Header.Get(wire.HeaderHandoffCount)) // without the header there were none
+	return n
 }
 
 // Backoff is the usual retry delay: 1 second, doubling with each failed delivery up to 5 minutes. It is shortened at random by up
@@ -111,7 +113,6 @@ func (w *Worker) Run(ctx context.Context) error {
 
 func (r *run) endLeases(n int) {
 	r.leased.Add(int64(-n))
-	r.Gate.add(-n)
 	syncutil.Signal(r.leaseEnded)
 }
 
@@ -140,20 +141,11 @@ func (r *run) receive(ctx, handlers context.Context) error {
 		if ctx.Err() != nil {
 			return nil
 		}
-		period := r.Gate.enter(ctx)
-		if period == nil {
-			return nil
-		}
 		next := time.Now().Add(pollInterval)
 		leave := r.Client.Leaver()
-		polling, endPoll := context.WithCancel(ctx)
-		forget := context.AfterFunc(period.open, endPoll)
-		messages, err := r.poll(polling, free)
-		forget()
-		endPoll()
+		messages, err := r.poll(ctx, free)
 		connected = connected || err == nil
-		r.start(ctx, handlers, period, messages)
-		r.Gate.add(-1)
+		r.start(ctx, handlers, messages)
 		r.busy.release(free - len(messages))
 		switch {
 		case ctx.Err() != nil:
@@ -179,33 +171,19 @@ func (r *run) receive(ctx, handlers context.Context) error {
 	}
 }
 
-// start takes over a slot for each message. If one has to run alone, it closes the gate. Behind a closed gate the others are given
-// back, because they would lose a delivery if the process died.
-func (r *run) start(ctx, handlers context.Context, p *period, messages []*api.Delivery) {
+// start takes over a slot for each message.
+func (r *run) start(ctx, handlers context.Context, messages []*api.Delivery) {
 	r.leased.Add(int64(len(messages)))
-	r.Gate.add(len(messages))
-	var wait time.Duration
-	alone := slices.IndexFunc(messages, runsAlone)
-	if alone >= 0 {
-		wait = r.Gate.close(p, r.firstWait())
-	}
-	closed := p.open.Err() != nil
-	for i, m := range messages {
+	for _, m := range messages {
 		r.running.Go(func() {
-			switch {
-			case i == alone && wait > 0:
-				myTurn := r.awaitTurn(ctx, p.alone, wait, m)
-				if myTurn {
-					r.process(handlers, m)
-					return
-				}
-				r.postpone(ctx, m)
-				r.Gate.reopen(wait)
-			case closed || ctx.Err() != nil:
+			switch record := recordOf(m); {
+			case ctx.Err() != nil:
 				r.giveBack(context.WithoutCancel(ctx), m)
-			case runsAlone(m): // the gate rests
-				r.postpone(ctx, m)
-			default:
+			case record.expired == 0:
+				r.process(handlers, m)
+				return
+			case r.screen(context.WithoutCancel(ctx), m, record):
+				defer r.Suspects.leave(record)
 				r.process(handlers, m)
 				return
 			}
@@ -214,8 +192,6 @@ func (r *run) start(ctx, handlers context.Context, p *period, messages []*api.De
 		})
 	}
 }
-
-func runsAlone(m *api.Delivery) bool { return m.Header.Get(wire.HeaderRunAlone) != "" }
 
 // rejected reports whether the token or a name was refused.
 func rejected(err error) bool {

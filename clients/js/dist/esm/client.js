@@ -389,6 +389,21 @@ function readCA(path) {
     return text;
 }
 
+const NAME$1 = "CancelledError";
+/** Returns the reason with which a handler's signal is aborted when its message is cancelled. */
+function cancelledError() {
+    return Object.assign(new Error("the message was cancelled"), { name: NAME$1 });
+}
+/** The reason with which a handler's signal is aborted when its worker cannot wait any longer. */
+class Interruption extends Error {
+    constructor() {
+        super("the worker stopped before the handler finished");
+    }
+}
+function wasCancelled(signal) {
+    return signal.aborted && signal.reason.name === NAME$1;
+}
+
 // What the client does with each of the cluster's error codes. The clients are tested against one table of them.
 /** With these codes the node is well, and the group may take no message for now. */
 const GROUP_LIMITS = ["concurrency_limit", "unsettled_limit", "delivery_rate_limit", "paused"];
@@ -1096,15 +1111,6 @@ function decodeHeader(value) {
     return isUtf8(bytes) ? bytes.toString() : value;
 }
 
-const NAME$1 = "CancelledError";
-/** Returns the reason with which a handler's signal is aborted when its message is cancelled. */
-function cancelledError() {
-    return Object.assign(new Error("the message was cancelled"), { name: NAME$1 });
-}
-function wasCancelled(signal) {
-    return signal.aborted && signal.reason.name === NAME$1;
-}
-
 // Turns a handler's error into the text that Tercet records with the message.
 /** Matches the files that are not the application's: those of Node.js, of packages, and of a copy of this client. */
 const LIBRARY_FILE = /^node:|node_modules[\\/]|lib[\\/]tercet([\\/][\w-]+)?\.\w+$/;
@@ -1196,6 +1202,10 @@ async function runJob(handler, message, lease, onStuck) {
             return () => lease.release(0, ""); // this frees its key, and retries nothing
         if (isSnooze(error))
             return () => lease.snooze(error.seconds);
+        if (cancel.signal.reason instanceof Interruption && !isFinal(error)) {
+            console.warn(`tercet: the stop has interrupted message ${metadata.messageId}`);
+            return () => lease.interrupt(cancel.signal.reason.message);
+        }
         console.error(`tercet: delivery ${metadata.deliveryCount} of message ${metadata.messageId} failed:`, error);
         const interrupted = cancel.signal.aborted && cancel.signal.reason.name !== "TimeoutError";
         const retry = interrupted ? { afterSeconds: 0 } : chooseRetry(handler, message, error);
@@ -1204,13 +1214,9 @@ async function runJob(handler, message, lease, onStuck) {
     }
     return lease.acknowledge;
 }
-/**
- * By default, the delay starts at a second and doubles up to five minutes. It is shortened at random by up to a quarter, so that
- * messages that fail together do not return together. A redrive starts it again.
- */
-function chooseRetry({ options }, { metadata, head }, error) {
+function chooseRetry({ options }, message, error) {
     try {
-        const { acknowledge, afterSeconds } = Object(isFinal(error) ? undefined : options.retry?.(error, metadata));
+        const { acknowledge, afterSeconds } = Object(isFinal(error) ? undefined : options.retry?.(error, message.metadata));
         if (acknowledge === true)
             return { acknowledge };
         if (afterSeconds >= 0)
@@ -1219,9 +1225,16 @@ function chooseRetry({ options }, { metadata, head }, error) {
     catch (failure) {
         console.error("tercet: the retry function failed:", failure);
     }
+    return { afterSeconds: backoffSeconds(message) };
+}
+/**
+ * By default, the delay starts at a second and doubles up to five minutes. It is shortened at random by up to a quarter, so that
+ * messages that fail together do not return together. A redrive starts it again.
+ */
+function backoffSeconds({ metadata, head }) {
     const attempt = Number(field(head, "Tercet-Attempt: ") ?? metadata.deliveryCount);
     const seconds = Math.min(2 ** (attempt - 1), 300);
-    return { afterSeconds: seconds - randomInt((seconds >> 2) + 1) };
+    return seconds - randomInt((seconds >> 2) + 1);
 }
 
 // The retry loop of every call: sends, the push helper's requests, and the changes of leases and delayed messages.
@@ -1355,6 +1368,26 @@ class Limit {
 const sendLimit = new Limit(32);
 const leaseLimit = new Limit(32);
 
+// A suspect is a message whose leases keep expiring, so that it may be what kills its workers.
+/** From this many expired leases, every message is a suspect. */
+const SUSPECT_FROM = 2;
+/** With this many, it becomes a dead letter. */
+const CULPRIT_FROM = 5;
+const CULPRIT_REASON = `its worker ended each time: ${CULPRIT_FROM} leases in a row expired without a result`;
+const POSTPONE_SECONDS_MAX = 10;
+/** A suspect with one expired lease is on its last delivery, and the job that ended its worker may be no suspect yet. */
+function excludes(message, other) {
+    return message.suspect && other.expiredLeases >= Math.min(message.expiredLeases, SUSPECT_FROM);
+}
+function mayRunTogether(a, b) {
+    return !excludes(a, b) && !excludes(b, a);
+}
+/** A second, doubling with each handoff. It is shortened at random by up to half, so that suspects return one by one. */
+function postponeSeconds({ handoffs }) {
+    const seconds = Math.min(2 ** handoffs, POSTPONE_SECONDS_MAX);
+    return seconds - randomInt((seconds >> 1) + 1);
+}
+
 // Receives a batch of messages.
 const WAIT_SECONDS = CAN_HALF_CLOSE ? 10 : 2;
 const NEVER = "9999-12-31";
@@ -1366,6 +1399,7 @@ function receive(group, { count, waitSeconds, stop, onLeft }) {
     const headers = {
         Accept: BATCH_TYPE,
         "Tercet-Worker": (workerName ??= `${hostname().replace(/[^\w.-]/g, "-").slice(0, 80)}/${process.pid}`),
+        "Tercet-Confirms-Suspects": 1,
         "Vqs-Max-Messages": Math.min(count, BATCH_MAX),
         "Vqs-Visibility-Timeout-Seconds": group.leaseSeconds,
         "Vqs-Deployment-Id": group.deploymentId,
@@ -1387,8 +1421,10 @@ function toDelivery(group, head, body) {
         consumerGroup: group.name,
         region: "iad1",
     };
-    const alone = field(head, "Tercet-Run-Alone: ") !== undefined;
-    return { receipt: required(head, "Vqs-Receipt-Handle: "), body, metadata, head, alone };
+    const suspect = field(head, "Tercet-Run-Alone: ") !== undefined;
+    // Feature level 10 has no count.
+    const expiredLeases = Number(field(head, "Tercet-Expired-Leases: ") ?? (suspect ? SUSPECT_FROM : 0));
+    return { receipt: required(head, "Vqs-Receipt-Handle: "), body, metadata, head, handoffs, expiredLeases, suspect };
 }
 function required(head, label) {
     const value = field(head, label);
@@ -1403,8 +1439,8 @@ function required(head, label) {
  * silent node early enough to reach another.
  */
 async function change$1(route, group, action, messages, given = {}) {
-    const { final, snooze, ...fields } = given;
-    const headers = final ? { "Tercet-Reject": 1 } : snooze ? { "Tercet-Snooze": 1 } : {};
+    const { final, snooze, interrupted, ...fields } = given;
+    const headers = final ? { "Tercet-Reject": 1 } : snooze ? { "Tercet-Snooze": 1 } : interrupted ? { "Tercet-Interrupted": 1 } : {};
     const receiptHandles = messages.map(({ receipt }) => receipt);
     const body = JSON.stringify({ receiptHandles, ...fields });
     try {
@@ -1441,7 +1477,7 @@ const LEASE_ENDED = ["message_not_found", "not_in_flight", "lease_expired", "not
 /**
  * Gives back a message that no handler has seen, and reports whether its lease has ended. The gateway has no handoffs.
  * Unlike a release, a handoff does not count towards the group's maxDeliveries. Unlike a snooze, one with a delay
- * leaves a message marked to run alone.
+ * leaves a suspect marked.
  */
 function handOff(group, receipt, afterSeconds) {
     const request = handOffRequest(groupPath(group), receipt, afterSeconds);
@@ -1539,8 +1575,17 @@ function hold(group, message) {
         acknowledge: () => end(lease, acknowledge),
         release: (seconds, reason, final = false) => end(lease, async () => forget(lease, await extend(route, group, message, seconds, { reason, final }))),
         snooze: (seconds) => end(lease, async () => forget(lease, await snooze(route, group, message, seconds))),
-        giveBack: (afterSeconds = 0) => end(lease, () => giveBack(lease, afterSeconds)),
-        handOff: () => tryHandOff(lease, 0),
+        giveBack: () => end(lease, giveBack),
+        postpone: (seconds) => end(lease, async () => {
+            forget(lease, undefined); // a renewal would confirm a suspect
+            await handOff(group, message.receipt, seconds);
+        }),
+        interrupt: (reason) => end(lease, async () => forget(lease, await extend(route, group, message, 0, { reason, interrupted: true }))),
+        confirm: async () => {
+            const failure = await extend(route, group, message, group.leaseSeconds);
+            return !failure || failure.code === "extend_past_expiry";
+        },
+        handOff: () => tryHandOff(lease),
         isLost: () => lease.lost,
     };
 }
@@ -1552,13 +1597,13 @@ function end(lease, request) {
     }
     return lease.ended;
 }
-async function giveBack(lease, afterSeconds) {
-    const done = await tryHandOff(lease, afterSeconds);
+async function giveBack(lease) {
+    const done = await tryHandOff(lease);
     if (!done)
-        forget(lease, await extend(route, lease.group, lease.message, afterSeconds, { reason: "" }));
+        forget(lease, await extend(route, lease.group, lease.message, 0, { reason: "" }));
 }
-async function tryHandOff(lease, afterSeconds) {
-    const done = await handOff(lease.group, lease.message.receipt, afterSeconds);
+async function tryHandOff(lease) {
+    const done = await handOff(lease.group, lease.message.receipt, 0);
     if (done)
         forget(lease, undefined);
     return done;
@@ -1654,36 +1699,6 @@ function failureOf({ message }, failures) {
     return failures.find(({ receiptHandle }) => receiptHandle === message.receipt);
 }
 
-// Decides how long a worker stops receiving, so that its running jobs end and a message can run alone.
-//
-// Each wait in vain doubles the next, which therefore outlasts those jobs in the end. A rest follows it, so that the
-// worker receives for most of the time.
-const FIRST_WAIT_SECONDS_MAX = 60;
-/** How many times longer than a wait in vain the worker then receives as usual. */
-const REST_FACTOR = 3;
-/** This is also the delay of a message that is handed back because it cannot run alone yet. */
-function firstWaitSeconds(leaseSeconds) {
-    return Math.min(leaseSeconds, FIRST_WAIT_SECONDS_MAX);
-}
-class Patience {
-    /** It is 0 unless the last wait was in vain. */
-    nextSeconds = 0;
-    restUntil = 0;
-    /** Returns the seconds of a wait that begins now, or 0 if none may. Without a running job it need not rest. */
-    limit(leaseSeconds, jobsRun) {
-        if (jobsRun && performance.now() < this.restUntil)
-            return 0;
-        return Math.max(firstWaitSeconds(leaseSeconds), this.nextSeconds);
-    }
-    waitedInVain(seconds) {
-        this.nextSeconds = 2 * seconds;
-        this.restUntil = performance.now() + REST_FACTOR * seconds * 1000;
-    }
-    succeeded() {
-        this.nextSeconds = this.restUntil = 0;
-    }
-}
-
 // Shares a worker's slots between its handlers. A slot runs one handler at a time.
 //
 // A group with a backlog reserves free slots and receives that many messages, so no message waits in a buffer while
@@ -1697,9 +1712,7 @@ class Patience {
 // A worker that receives ahead reserves no slots for a group with a backlog while its jobs are quick. It keeps a buffer
 // of as many messages as it has just finished, so that no slot waits for a receive. What stays there is handed back.
 //
-// A message whose leases keep expiring may be what kills its workers, so it runs alone. The worker ends its polls, hands
-// back every other message that has not started, and waits for the running ones. If they outlast its patience, it hands
-// that message back with a delay, and receives again.
+// A worker holds one suspect at a time, beside its other jobs. It hands back further ones with a delay.
 const REJECTED = ["unauthorized", "forbidden", "invalid_name", "invalid_header"];
 /** The receives that a group with a backlog has in flight. */
 const RECEIVES_MAX = 2;
@@ -1727,16 +1740,12 @@ class Scheduler {
     stopped = this.stopping.signal;
     /** Ends the long polls of the idle groups. It stays aborted while the worker is busy. */
     idlePolls = newController();
-    /** Ends the other receives. */
-    receives = newController();
-    /** The job that runs alone, or waits for that. */
-    alone;
-    aloneTimer;
-    patience = new Patience();
     fullTicks = 0;
     fullTimer;
     /** The jobs whose leases have not ended. */
     jobs = new Set();
+    /** Those of them that have had expired leases, and may run. */
+    doubtful = new Set();
     waiting = [];
     /** The nodes whose certificates were refused. It is unset once any node has responded. */
     untrusted = new Set();
@@ -1769,12 +1778,12 @@ class Scheduler {
         this.plan();
         await stopped;
         signal?.removeEventListener("abort", stop);
-        // Wait for the handlers, then cancel them, and at last release the messages of those that ignore it.
-        const reason = new Error("the worker stopped before the handler finished");
+        // Wait for the handlers, then cancel them, and at last hand back the messages of those that ignore it.
+        const reason = new Interruption();
         await within(shutdownSeconds, drained);
         this.jobs.forEach(({ lease }) => lease.cancel.abort(reason));
         await within(2, drained);
-        this.jobs.forEach((job) => this.end(job, job.lease.release(0, reason.message)));
+        this.jobs.forEach((job) => this.end(job, job.lease.interrupt(reason.message)));
         await within(5, drained);
         if (this.failure)
             throw this.failure;
@@ -1791,11 +1800,9 @@ class Scheduler {
         this.failure = failure;
         this.health.status = "stopping";
         this.stopping.abort();
-        this.receives.abort();
         this.idlePolls.abort();
         clearTimeout(this.fullTimer);
         clearTimeout(this.bufferTimer);
-        clearTimeout(this.aloneTimer);
         this.planSoon();
     }
     /** Waits for the end of this turn of the event loop, so that one receive fills all the slots that it frees. */
@@ -1815,8 +1822,6 @@ class Scheduler {
                 this.onDrained();
             return;
         }
-        if (this.isolate())
-            return;
         this.startWaiting();
         const alone = this.sources.length === 1;
         const busy = this.idlePolls.signal.aborted;
@@ -1858,51 +1863,6 @@ class Scheduler {
     isPolling() {
         return this.leftPolls > 0 || this.sources.some((source) => source.receives > 0);
     }
-    /** Makes room for a job that has to run alone, and starts it. It returns false if there is none. */
-    isolate() {
-        if (this.alone && !this.jobs.has(this.alone)) {
-            this.alone = undefined;
-            this.receives = newController();
-            this.idlePolls = newController();
-        }
-        const job = (this.alone ??= this.chooseAlone());
-        if (!job)
-            return false;
-        job.kept = true;
-        this.receives.abort();
-        this.idlePolls.abort();
-        this.handBackWaiting(() => true);
-        if (this.waiting.includes(job) && this.jobs.size === this.waiting.length && !this.isPolling() && this.free > 0) {
-            clearTimeout(this.aloneTimer);
-            this.patience.succeeded();
-            job.source.waiting--;
-            this.startAll(this.waiting.splice(this.waiting.indexOf(job), 1));
-        }
-        return true;
-    }
-    /** Begins the wait of a job that has to run alone. While the worker rests from waiting, it postpones them all. */
-    chooseAlone() {
-        for (const job of this.waiting.filter(({ message }) => message.alone)) {
-            const seconds = this.patience.limit(job.source.group.leaseSeconds, this.health.running > this.health.stuck);
-            if (seconds === 0) {
-                this.postpone(job);
-                continue;
-            }
-            this.aloneTimer = setTimeout(() => {
-                this.patience.waitedInVain(seconds);
-                this.postpone(job);
-            }, seconds * 1000);
-            return job;
-        }
-        return undefined;
-    }
-    /** Hands back a waiting job with a delay, without which this worker would receive it again at once. */
-    postpone(job) {
-        this.waiting.splice(this.waiting.indexOf(job), 1);
-        job.source.waiting--;
-        job.source.used--;
-        this.end(job, job.lease.giveBack(firstWaitSeconds(job.source.group.leaseSeconds)));
-    }
     /** Receives for the groups with a backlog, in turns. It returns false if no job has just finished. */
     fillBuffer() {
         const size = this.sources.reduce((sum, source) => sum + source.completions.recent(), 0);
@@ -1926,12 +1886,12 @@ class Scheduler {
     }
     async receiveAhead(source, count) {
         source.ahead += count;
-        const messages = await this.receive(source, count, false, this.receives.signal);
+        const jobs = this.admit(source, await this.receive(source, count, false, this.stopped));
         source.ahead -= count;
-        source.used += messages.length;
+        source.used += jobs.length;
         const bufferedAt = performance.now();
-        for (const message of messages)
-            this.enqueue(Object.assign(this.newJob(source, message), { bufferedAt }));
+        for (const job of jobs)
+            this.enqueue(Object.assign(job, { bufferedAt }));
         if (!this.stopped.aborted)
             this.bufferTimer ??= setTimeout(() => this.expireBuffer(), BUFFERED_MAX_MS);
         this.planSoon();
@@ -1971,12 +1931,11 @@ class Scheduler {
         this.free -= reserved;
         source.used += count;
         source.polls++;
-        const messages = await this.receive(source, count, wait, reserved ? this.receives.signal : this.idlePolls.signal);
+        const jobs = this.admit(source, await this.receive(source, count, wait, reserved ? this.stopped : this.idlePolls.signal));
         this.free += reserved;
-        source.used -= count - messages.length;
+        source.used -= count - jobs.length;
         source.polls--;
-        const jobs = messages.map((message) => this.newJob(source, message));
-        if (reserved && !this.alone && !messages.some(({ alone }) => alone))
+        if (reserved)
             this.startAll(jobs);
         else
             jobs.forEach((job) => this.enqueue(job));
@@ -2016,8 +1975,8 @@ class Scheduler {
     /** A new poll has taken over this one's slots, so what it still brings is handed back. */
     async readOn(source, late) {
         this.leftPolls++;
-        for (const message of await late.catch(() => []))
-            void this.handBack(this.newJob(source, message));
+        for (const job of this.admit(source, await late.catch(() => [])))
+            void this.handBack(job);
         this.leftPolls--;
         this.planSoon();
     }
@@ -2025,7 +1984,7 @@ class Scheduler {
     async handBack(job) {
         const done = await job.lease.handOff();
         if (done) {
-            this.jobs.delete(job);
+            this.forget(job);
         }
         else {
             job.kept = true;
@@ -2034,10 +1993,32 @@ class Scheduler {
         }
         this.planSoon();
     }
-    newJob(source, message) {
-        const job = { source, message, lease: hold(source.group, message), kept: false, bufferedAt: Infinity };
-        this.jobs.add(job);
-        return job;
+    /** Holds the leases of received messages, and returns the jobs that may run. It ends the leases of the others. */
+    admit(source, messages) {
+        const admitted = [];
+        for (const message of messages) {
+            const job = { source, message, lease: hold(source.group, message), kept: false, bufferedAt: Infinity };
+            this.jobs.add(job);
+            if (message.expiredLeases === 0) {
+                admitted.push(job);
+            }
+            else if (message.expiredLeases >= CULPRIT_FROM) {
+                console.error(`tercet: message ${message.metadata.messageId} failed: ${CULPRIT_REASON}`);
+                this.end(job, job.lease.release(backoffSeconds(message), CULPRIT_REASON, true));
+            }
+            else if ([...this.doubtful].every((other) => mayRunTogether(message, other.message))) {
+                this.doubtful.add(job);
+                admitted.push(job);
+            }
+            else {
+                this.end(job, job.lease.postpone(postponeSeconds(message)));
+            }
+        }
+        return admitted;
+    }
+    forget(job) {
+        this.jobs.delete(job);
+        this.doubtful.delete(job);
     }
     enqueue(job) {
         job.source.waiting++;
@@ -2081,7 +2062,11 @@ class Scheduler {
     }
     async start(job) {
         const { source, message, lease } = job;
-        if (this.health.status === "stopping" || lease.isLost()) {
+        const refused = message.suspect && !(await lease.confirm());
+        if (refused) {
+            this.end(job, lease.postpone(postponeSeconds(message)));
+        }
+        else if (this.health.status === "stopping" || lease.isLost()) {
             this.end(job, lease.giveBack());
         }
         else {
@@ -2102,7 +2087,7 @@ class Scheduler {
     }
     end(job, leaseEnded) {
         void leaseEnded.then(() => {
-            this.jobs.delete(job);
+            this.forget(job);
             this.resume(job.source); // the group may have been at its limit of leases
         });
     }

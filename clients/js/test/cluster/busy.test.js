@@ -117,25 +117,20 @@ test("it offers a free slot to the idle types first, seldom while a backlog is q
 });
 
 for (const receiveAhead of [false, true]) {
-  test(`a message that may kill its worker waits for the jobs of other types, with receiveAhead ${receiveAhead}`, async (t) => {
-    const [suspects, others] = [await declared({ maxDeliveries: 2 }), await declared()];
-    const sent = await Promise.all(range(3).map((n) => suspects.send(n)));
-    const headers = { accept: "application/json", authorization: `Bearer ${token}`, "vqs-max-messages": "3", "vqs-visibility-timeout-seconds": "1" };
-    await (await fetch(`${url}/api/v3/topic/${suspects.name}/consumer/g`, { method: "POST", headers })).text();
-    await call("POST", `/v1/topics/${suspects.name}/groups/g/pause`);
-    await inState(suspects, sent[0], "ready");
-    const { ends, release, handler } = slowHandler(t, others);
-    const leased = [];
-    const count = async () => leased.push((await groupOf(suspects)).inflight + (await groupOf(others)).inflight);
-    await others.send(1);
-    startWorker(t, [handler, suspects.handler("g", count)], { receiveAhead });
+  test(`one suspect runs at a time among all types, with receiveAhead ${receiveAhead}`, async (t) => {
+    const [first, second] = [await declared({ maxDeliveries: 2 }), await declared({ maxDeliveries: 2 })];
+    const headers = { accept: "application/json", authorization: `Bearer ${token}`, "vqs-visibility-timeout-seconds": "1" };
+    const [, suspect] = [await first.send(1), await second.send(2)];
+    for (const { name } of [first, second]) await (await fetch(`${url}/api/v3/topic/${name}/consumer/g`, { method: "POST", headers })).text();
+    await call("POST", `/v1/topics/${second.name}/groups/g/pause`);
+    const { ends, release, handler } = slowHandler(t, first);
+    startWorker(t, [handler, second.handler("g", () => {})], { receiveAhead });
     await until(() => ends.length === 1);
-    await call("POST", `/v1/topics/${suspects.name}/groups/g/resume`);
-    await until(async () => (await groupOf(suspects)).redelivered > 0);
+    await call("POST", `/v1/topics/${second.name}/groups/g/resume`);
+    await inState(second, suspect, "waiting");
+    await inState(second, await second.send(3), "acknowledged");
     release();
-    await Promise.all(sent.map((message) => inState(suspects, message, "acknowledged")));
-    assert.deepEqual(leased, [1, 1, 1]);
-    await inState(others, await others.send(2), "acknowledged");
+    await inState(second, suspect, "acknowledged");
   });
 }
 

@@ -15,7 +15,6 @@ import threading
 import time
 
 from .client import BATCH_MAX, REJECTED, THROTTLED, TercetError, client, log
-from .gate import FIRST_WAIT_SECONDS_MAX, Gate
 from .jobs import Jobs
 from .message import Delivery
 from .nodes import Node
@@ -27,16 +26,11 @@ POLL_INTERVAL_SECONDS = 0.25  # between two polls that return no messages
 OFFERS_SHARE = 0.04  # of one slot's time, for all receives of idle handlers
 OFFER_INTERVAL_SECONDS_MAX = 5
 CHECK_SECONDS = 0.1
-GATE_SECONDS = 0.01  # between two checks while the gate is closed
 
 
 class Consumer:
-    def __init__(
-        self, jobs: Jobs, rivals: int, gate: Gate, stopping: threading.Event
-    ) -> None:
-        self.jobs, self.slots, self.gate = jobs, jobs.slots, gate
-        self.alone: Delivery | None = None  # the message for which it closed the gate
-        self.first_wait = min(jobs.handler.lease, FIRST_WAIT_SECONDS_MAX)
+    def __init__(self, jobs: Jobs, rivals: int, stopping: threading.Event) -> None:
+        self.jobs, self.slots = jobs, jobs.slots
         self.rivals = rivals  # the other handlers that compete for the worker's slots
         self.stopping = stopping
         self.poller = Poller(jobs.handler, jobs.hand_back)
@@ -52,19 +46,10 @@ class Consumer:
     def receive(self) -> None:
         """Lease messages until the worker stops, or raise a fatal error."""
         while room := min(self.jobs.wait_for_room(), BATCH_MAX):
-            if not self.gate.enter():
-                self.stopping.wait(GATE_SECONDS)
-                continue
-            try:
-                self._receive_once(room)
-            finally:
-                self.gate.leave()
-            if self.alone:
-                self._run_alone(self.alone)
+            self._receive_once(room)
 
     def end_poll_if_busy(self) -> None:
-        busy = self.slots.busy and self.polls_without_slot and self.connected
-        if busy or self.gate.closed:
+        if self.slots.busy and self.polls_without_slot and self.connected:
             self.poller.interrupt()
 
     def _receive_once(self, room: int) -> None:
@@ -78,41 +63,6 @@ class Consumer:
             self._fill_slots(room, 0)
         else:
             self.stopping.wait(CHECK_SECONDS)
-
-    def _run_alone(self, delivery: Delivery) -> None:
-        my_turn = self._wait_until_inside(1, self.gate.wait)
-        if my_turn:
-            self._start_when_free(delivery, may_hand_back=False)
-            self._wait_until_inside(0, math.inf)
-        else:
-            self.jobs.postpone([delivery], self.first_wait)
-        self.alone = None
-        self.gate.open(in_vain=not my_turn)
-
-    def _wait_until_inside(self, most: int, seconds: float) -> bool:
-        """Return False if the time is up first, or the worker stops."""
-        deadline = time.monotonic() + seconds
-        while self.gate.inside() > most:
-            if time.monotonic() >= deadline or self.stopping.is_set():
-                return False
-            self.stopping.wait(GATE_SECONDS)
-        return True
-
-    def _admit(self, batch: list[Delivery]) -> list[Delivery]:
-        """Return the messages that may start. Behind a closed gate, those are none."""
-        suspects = [delivery for delivery in batch if delivery.alone]
-        has_closed = self.gate.close(self.first_wait) if suspects else False
-        if has_closed:
-            self.alone = suspects[0]
-            self.jobs.add([self.alone])
-        if self.gate.closed:
-            self.jobs.hand_back([d for d in batch if d is not self.alone])
-            return []
-        if not suspects:
-            return batch
-        self.jobs.add(suspects)
-        self.jobs.postpone(suspects, self.first_wait)  # the gate rests
-        return [delivery for delivery in batch if not delivery.alone]
 
     def _long_wait(self) -> int:
         """A short poll soon tells the health check about a connection."""
@@ -156,8 +106,7 @@ class Consumer:
         request = self.slots.request()
         while not request.wait(CHECK_SECONDS):
             too_long = may_give_up and self.slots.full_ticks >= HAND_BACK_TICKS
-            shut_out = self.gate.closed and not self.alone
-            if too_long or shut_out or self.stopping.is_set():
+            if too_long or self.stopping.is_set():
                 break
         withdrawn = self.slots.withdraw(request)
         return not withdrawn and not self.stopping.is_set()
@@ -185,7 +134,7 @@ class Consumer:
             return [], began
         self.connected = self.ever_connected = True
         if batch:
-            return self._admit(batch), began
+            return [d for d in batch if self.jobs.admit(d)], began
         return [], began + (POLL_INTERVAL_SECONDS if wait else 0)
 
     def _note_outage(self, error: TercetError) -> None:

@@ -17,11 +17,12 @@ from vercel.queue import RetryAfter
 
 from . import django_connections
 from .client import log
-from .failure import Snooze
+from .failure import FinalError, Snooze
 from .handler import STUCK_SECONDS, Handler, on_loop
-from .leases import Leases
-from .message import CANCELLED, Delivery
+from .leases import REJECT, Leases
+from .message import CANCELLED, INTERRUPTED, Delivery
 from .slots import Slots
+from .suspects import CULPRIT_FROM, CULPRIT_REASON, Suspects, postponement
 
 RETRY_SECONDS_MAX = 300
 
@@ -43,11 +44,12 @@ class Jobs:
         handler: Handler,
         concurrency: int,
         slots: Slots,
+        suspects: Suspects,
         threads: ThreadPoolExecutor,
         cleanup: Callable[[], object],
     ) -> None:
         self.handler, self.concurrency, self.cleanup = handler, concurrency, cleanup
-        self.slots, self.threads = slots, threads
+        self.slots, self.suspects, self.threads = slots, suspects, threads
         self.leases = Leases(handler)
         self.loop, self.context = asyncio.get_running_loop(), contextvars.copy_context()
         self.tasks: set[asyncio.Task[None]] = set()  # the loop's references are weak
@@ -78,6 +80,23 @@ class Jobs:
                 self.changed.wait()
             return 0
 
+    def admit(self, delivery: Delivery) -> bool:
+        """Return whether a received message may run. If not, end its lease."""
+        if not delivery.expired_leases:
+            return True
+        if delivery.expired_leases >= CULPRIT_FROM:
+            log.error("message %s failed: %s", delivery.id, CULPRIT_REASON)
+            with self.changed:
+                rejection = backoff(delivery), CULPRIT_REASON, REJECT
+                self._settle(self.leases.release, delivery, *rejection)
+            return False
+        admitted = self.suspects.admit(delivery)
+        if admitted and (not delivery.suspect or self.leases.confirm(delivery)):
+            return True
+        with self.changed:
+            self._settle(self.leases.hand_off, delivery, postponement(delivery))
+        return False
+
     def add(self, batch: list[Delivery]) -> None:
         """Renew the leases of received messages from now on."""
         with self.changed:
@@ -99,17 +118,11 @@ class Jobs:
         """Return messages that have no slot, or keep them if that costs a delivery."""
         for delivery in batch:
             done = self.leases.hand_off(delivery)
+            self.suspects.leave([delivery])
             if not done:
                 with self.changed:
                     self.kept.append(delivery)
                     self.add([delivery])
-
-    def postpone(self, batch: list[Delivery], delay: int) -> None:
-        """Return added messages that cannot run alone yet, unless `stop` has."""
-        with self.changed:
-            for delivery in self.unstarted.intersection(batch):
-                self.unstarted.remove(delivery)
-                self._settle(self.leases.hand_off, delivery, delay)
 
     def take_kept(self) -> Delivery | None:
         with self.changed:
@@ -133,14 +146,19 @@ class Jobs:
                 self._settle(self.leases.hand_back, self.unstarted.pop())
             self.changed.notify()
 
-    def abort(self) -> None:
-        """Give up on the running handlers, so that other workers get their messages."""
-        reason = "the worker stopped before the handler finished"
+    def interrupt(self) -> None:
+        """Cancel the running handlers, but keep their leases during their cleanup."""
+        with self.changed:
+            for delivery in self.running:
+                if not delivery.cancelled:
+                    delivery.cancel(INTERRUPTED)
+
+    def abandon(self) -> None:
+        """Give up on the running handlers, because the process is about to end."""
         with self.changed:
             for delivery in self.running.keys() - self.abandoned:
                 self.abandoned.add(delivery)
-                delivery.cancel(reason)
-                self._settle(self.leases.release, delivery, 0, reason)
+                self._settle(self.leases.interrupt, delivery)
 
     def enforce_time_limit(self) -> None:
         """Cancel a handler, but keep its lease, so no retry overlaps its cleanup."""
@@ -160,8 +178,7 @@ class Jobs:
     def drained(self) -> bool:
         """Report whether all is settled, and no handler is worth waiting for."""
         with self.changed:
-            threads = {delivery for delivery in self.abandoned if not delivery.task}
-            return self.count() == len(threads | self.stuck())
+            return self.count() == len(self.abandoned)
 
     def _overdue(self, seconds: float) -> set[Delivery]:
         if self.handler.timeout is None:
@@ -202,6 +219,7 @@ class Jobs:
                 self._settle(self.leases.release, delivery, 0, "")
             self.unstarted.discard(delivery)
             if self.stopping or delivery.cancelled:  # given back, or its lease was lost
+                self.suspects.leave([delivery])
                 self.slots.release(1)
                 self.changed.notify()
                 return False
@@ -222,6 +240,10 @@ class Jobs:
                 self._settle(self.leases.release, delivery, 0, "")
             elif isinstance(error, Snooze):
                 self._settle(self.leases.snooze, delivery, error.seconds)
+            elif delivery.cancelled == INTERRUPTED and not isinstance(
+                error, FinalError
+            ):
+                self._settle(self.leases.interrupt, delivery)
             elif error is not None:
                 self._settle(self._fail, delivery, error)
             else:
@@ -240,7 +262,7 @@ class Jobs:
         try:
             self.leases.acknowledge(batch)
         finally:
-            self._settled(len(batch))
+            self._settled(batch)
 
     def _fail(self, delivery: Delivery, error: BaseException) -> None:
         if isinstance(error, RetryAfter):
@@ -256,9 +278,10 @@ class Jobs:
         self.leases.held.pop(delivery, None)
         self.settling += 1
         future = self.releasers.submit(release, delivery, *args)
-        future.add_done_callback(lambda _: self._settled(1))
+        future.add_done_callback(lambda _: self._settled([delivery]))
 
-    def _settled(self, count: int) -> None:
+    def _settled(self, batch: list[Delivery]) -> None:
+        self.suspects.leave(batch)
         with self.changed:
-            self.settling -= count
+            self.settling -= len(batch)
             self.changed.notify()

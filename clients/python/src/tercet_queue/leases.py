@@ -12,8 +12,9 @@ from urllib.parse import quote
 from .client import BATCH_MAX, TercetError, client, group_path, log
 from .failure import FinalError, describe
 from .handler import Handler
-from .message import CANCELLED, Delivery
+from .message import CANCELLED, INTERRUPTED, Delivery
 
+REJECT = "Tercet-Reject"
 RENEWAL_SECONDS_MAX = 5  # a renewal is how a worker learns of a cancellation
 
 
@@ -49,7 +50,20 @@ class Leases:
             log.warning("cannot acknowledge %d messages: %s", len(batch), error)
 
     def fail(self, delivery: Delivery, delay: int, error: BaseException) -> None:
-        self.release(delivery, delay, describe(error), isinstance(error, FinalError))
+        header = REJECT if isinstance(error, FinalError) else None
+        self.release(delivery, delay, describe(error), header)
+
+    def interrupt(self, delivery: Delivery) -> None:
+        """Release a message whose handler the worker's stop has ended."""
+        self.release(delivery, 0, INTERRUPTED, "Tercet-Interrupted")
+
+    def confirm(self, delivery: Delivery) -> bool:
+        """Renew a suspect's lease, which counts against it from then on."""
+        try:
+            return not self._set_timeout([delivery], self.seconds, retry_for=5)
+        except TercetError as error:
+            log.warning("cannot start message %s: %s", delivery.id, error)
+            return False
 
     def snooze(self, delivery: Delivery, delay: int) -> None:
         """Where a snooze is refused, as by the gateway, fail with the same delay."""
@@ -62,9 +76,8 @@ class Leases:
                 self.release(delivery, delay, reason)
 
     def release(
-        self, delivery: Delivery, delay: int, reason: str, final: bool = False
+        self, delivery: Delivery, delay: int, reason: str, header: str | None = None
     ) -> None:
-        header = "Tercet-Reject" if final else None
         try:
             self._set_timeout(
                 [delivery], delay, release=True, reason=reason, header=header
@@ -81,7 +94,7 @@ class Leases:
     def hand_off(self, delivery: Delivery, delay: int = 0) -> bool:
         """Release a message without using a delivery. The gateway cannot do that.
 
-        Unlike a snooze, a handoff with a delay leaves a message marked to run alone.
+        Unlike a snooze, a handoff with a delay leaves a suspect marked.
         """
         snooze = {"Tercet-Snooze": "1"} if delay else {}
         try:

@@ -9,6 +9,7 @@ from typing import Any
 from vercel import queue as sdk
 
 CANCELLED = "the message was cancelled"
+INTERRUPTED = "the worker stopped before the handler finished"
 
 
 @dataclass(eq=False)
@@ -21,7 +22,9 @@ class Delivery:
     content_type: str
     body: bytes
     headers: dict[str, str]
-    alone: bool = False  # it may be what kills its workers
+    handoffs: int = 0
+    expired_leases: int = 0
+    suspect: bool = False  # it may be what kills its workers
     attempt: int = 0  # after a redrive, the deliveries since
     cancelled: str = ""  # the reason
     task: asyncio.Task[Any] | None = None

@@ -20,6 +20,7 @@ from .flight import Events, Flight, Outcome, response_of
 from .handler import Handler
 from .message import Delivery
 from .nodes import Node
+from .suspects import SUSPECT_FROM
 
 RESPONSE_SECONDS = 0.25  # a younger poll is likely to be leasing messages
 CLOSE_SECONDS = 2  # for the polls that were left, whose nodes may never respond
@@ -35,6 +36,7 @@ class Poller:
         host = re.sub(r"[^A-Za-z0-9._-]", "-", socket.gethostname())[:80]
         self.headers = {
             "Tercet-Worker": f"{host}/{os.getpid()}",
+            "Tercet-Confirms-Suspects": "1",
             "Accept": frames.MEDIA_TYPE,
             "Vqs-Visibility-Timeout-Seconds": str(handler.lease),
         }
@@ -144,6 +146,8 @@ def _delivery(headers: dict[str, str], body: bytes) -> Delivery:
     expires = headers.get("Vqs-Expires-At")
     # A delivery that a worker has handed back was no attempt.
     handoffs = int(headers.get("Vqs-Experimental-Handoff-Count", 0))
+    suspect = "Tercet-Run-Alone" in headers
+    uncounted = SUSPECT_FROM if suspect else 0  # feature level 10 has no count
     return Delivery(
         id=headers["Vqs-Message-Id"],
         receipt=headers["Vqs-Receipt-Handle"],
@@ -153,6 +157,8 @@ def _delivery(headers: dict[str, str], body: bytes) -> Delivery:
         content_type=headers["Content-Type"],
         body=body,
         headers={n: value for n, value in headers.items() if not n[0].isupper()},
-        alone="Tercet-Run-Alone" in headers,
+        handoffs=handoffs,
+        expired_leases=int(headers.get("Tercet-Expired-Leases", uncounted)),
+        suspect=suspect,
         attempt=int(headers.get("Tercet-Attempt", 0)),
     )

@@ -17,17 +17,18 @@ from contextlib import ExitStack, closing
 
 from .client import TercetError, client, full_name, log
 from .consumer import Consumer
-from .gate import Gate
 from .handler import CONCURRENCY, handlers
 from .health import serve_health
 from .jobs import Jobs
 from .outbox_relay import POLL_SECONDS, Relay
 from .slots import Slots
+from .suspects import Suspects
 
 __all__ = ["run"]
 
 TICK_SECONDS = 0.05
-EXIT_SECONDS = 4  # after the shutdown timeout, to release messages and exit
+CLEANUP_SECONDS = 3  # after the shutdown timeout, for cancelled handlers to end
+EXIT_SECONDS = 4.5  # after the shutdown timeout, to also release messages and exit
 POLL_END_SECONDS = 5  # for a node to end an interrupted poll
 
 
@@ -98,12 +99,14 @@ class _Worker:
         rivals = len(limits) - 1 if sum(limits.values()) > self.limit else 0
         # Sharing threads also limits what each of them holds: database connections.
         shared = ThreadPoolExecutor(concurrency) if concurrency else None
+        suspects = Suspects()
         self.jobs = [
-            Jobs(handler, limit, slots, shared or ThreadPoolExecutor(limit), cleanup)
-            for handler, limit in limits.items()
+            Jobs(
+                h, limit, slots, suspects, shared or ThreadPoolExecutor(limit), cleanup
+            )
+            for h, limit in limits.items()
         ]
-        gate = Gate(self.jobs)
-        self.consumers = [Consumer(j, rivals, gate, self.stopping) for j in self.jobs]
+        self.consumers = [Consumer(j, rivals, self.stopping) for j in self.jobs]
 
     async def serve(self) -> int:
         signal.signal(signal.SIGINT, self._on_signal)
@@ -205,7 +208,9 @@ class _Worker:
             for consumer in self.consumers:
                 consumer.poller.interrupt()
                 if now >= deadline:
-                    consumer.jobs.abort()
+                    consumer.jobs.interrupt()
+                if now >= deadline + CLEANUP_SECONDS:
+                    consumer.jobs.abandon()
             self._tick()
 
 

@@ -67,7 +67,7 @@ func (a *app) work(ctx context.Context, cl *api.Client, topic string, o *receive
 	})()
 	cl.PreferLeader()
 	w := worker.Worker{
-		Client: cl, Topic: topic, Group: o.group, Latest: o.latest, Earliest: o.earliest, Gate: new(worker.Gate),
+		Client: cl, Topic: topic, Group: o.group, Latest: o.latest, Earliest: o.earliest, Suspects: new(worker.Suspects),
 		Concurrency: o.parallel, Lease: o.lease, ShutdownTimeout: o.shutdownTimeout,
 		Log:     slog.New(slog.NewTextHandler(a.Err, nil)),
 		Timeout: o.execTimeout, CancelTimeout: execPatience + worker.CancelTimeoutDefault,
@@ -82,6 +82,9 @@ func (a *app) work(ctx context.Context, cl *api.Client, topic string, o *receive
 				a.Note("the signal also ended the command for message %s, which now runs again; with systemd, set KillMode=mixed", d.ID)
 				err = runHandler(job, a.execProcess(job, o, topic, d), aborted.Done())
 			}
+			if err != nil && aborted.Err() != nil {
+				return fmt.Errorf("%w: %w", worker.ErrInterrupted, err)
+			}
 			if job.Err() == nil && o.rejects(err) {
 				return api.Final(err)
 			}
@@ -90,12 +93,7 @@ func (a *app) work(ctx context.Context, cl *api.Client, topic string, o *receive
 			}
 			return err
 		},
-		RetryDelay: func(d *api.Delivery, _ error) time.Duration {
-			if aborted.Err() != nil {
-				return 0
-			}
-			return worker.Backoff(d)
-		},
+		RetryDelay: func(d *api.Delivery, _ error) time.Duration { return worker.Backoff(d) },
 	}
 	return w.Run(ctx)
 }

@@ -402,9 +402,11 @@ func Settle(gs *group.Set, r *proto.Reader, res *proto.Result) error {
 	var v proto.SettleView
 	v.Parse(r)
 	switch {
-	case r.Failed || v.Count == 0 || len(v.Reason) > limits.ReasonBytesMax || v.Op < proto.Acknowledge || v.Op > proto.Snooze || v.Op == proto.TakeBack && gs.Store.Level < feature.Level2 ||
+	case r.Failed || v.Count == 0 || len(v.Reason) > limits.ReasonBytesMax || v.Op < proto.Acknowledge || v.Op > proto.Interrupt || v.Op == proto.TakeBack && gs.Store.Level < feature.Level2 ||
 		v.Op > proto.TakeBack && gs.Store.Level < proto.KeyLevel || v.Op == proto.Postpone && gs.Store.Level < feature.Level4 ||
-		v.Op == proto.Reject && gs.Store.Level < feature.Level9 || v.Op == proto.Snooze && gs.Store.Level < feature.Level10:
+		v.Op == proto.Reject && gs.Store.Level < feature.Level9 || v.Op == proto.Snooze && gs.Store.Level < feature.Level10 ||
+		v.Op == proto.Offer && !feature.RulesOf(gs.Store.Level).ProvesCulprits ||
+		v.Op == proto.Interrupt && !feature.RulesOf(gs.Store.Level).ForgivesInterruptions:
 		res.Code = errs.BadRequest
 		return nil
 	}
@@ -476,6 +478,10 @@ func settle(gs *group.Set, g *group.Group, rc proto.Receipt, v *proto.SettleView
 		return errs.LeaseExpired, nil
 	case l.Cancelled():
 		return g.Leases.SettleCancelled(rc.Offset, l, v), nil
+	case v.Op == proto.Offer:
+		g.Leases.Offer(rc.Offset, l)
+	case v.Op == proto.Interrupt:
+		g.Leases.Interrupt(rc.Offset, l, now+v.Visibility, v.Reason)
 	case v.Op == proto.Snooze:
 		g.Leases.Snooze(rc.Offset, l, now+v.Visibility)
 	case v.Op == proto.HandOff && v.Visibility > 0 && g.Rules().HandOffHasDelay:

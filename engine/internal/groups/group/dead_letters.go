@@ -263,7 +263,7 @@ func (d *DeadLetters) SettleLate(off uint64, m *life.Message, v *proto.SettleVie
 	switch g := d.g; {
 	case v.Op == proto.Acknowledge, v.Op == proto.AcknowledgeCoalesced:
 		g.Leases.acknowledgeOne(off, m)
-	case v.Op == proto.Release, v.Op == proto.Postpone, v.Op == proto.Reject, v.Op == proto.Snooze,
+	case v.Op == proto.Release, v.Op == proto.Postpone, v.Op == proto.Reject, v.Op == proto.Snooze, v.Op == proto.Interrupt,
 		v.Op == proto.Extend && v.Visibility == 0:
 		g.Unacked.SetLastError(off, v.Reason)
 		g.Unacked.Apply(off, m, m.FailLate())

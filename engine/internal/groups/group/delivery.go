@@ -31,7 +31,12 @@ func (l *Leases) describe(d *proto.Delivery, b *block.Block, i uint32, m *life.M
 	g.set.describe(d, g.Topic, b, i)
 	d.Receipt.Group, d.Receipt.Epoch, d.Count, d.Handoffs = g.Inc, m.Epoch(), m.Count(), m.Handoffs()
 	d.LeaseUntil = g.set.Store.Stamp.Wall + m.Deadline() - m.DeliveredAt()
-	d.Alone = m.ExpiredLeases() == life.ExpiredLeasesMax || m.ExpiredLeases() > 0 && g.DeadLetters.Exhausted(m)
+	if expired := m.ExpiredLeases(); expired > 0 {
+		d.Suspect = expired >= life.SuspectFrom || g.DeadLetters.Exhausted(m)
+		if g.Rules().ProvesCulprits {
+			d.ExpiredLeases = uint8(expired)
+		}
+	}
 	if m.Redriven() == life.Restarted {
 		d.Attempt = m.Attempts()
 	}

@@ -37,7 +37,7 @@ func (l *Leases) CancelUndelivered(b *block.Block, i uint32) {
 // SettleCancelled applies a consumer's request to the lease of a cancelled message. Any result ends the lease, and
 // nothing prolongs it.
 func (l *Leases) SettleCancelled(off uint64, m *life.Message, v *proto.SettleView) errs.Code {
-	if v.Op == proto.Route || v.Op == proto.Extend && v.Visibility > 0 {
+	if v.Op == proto.Route || v.Op == proto.Offer || v.Op == proto.Extend && v.Visibility > 0 {
 		return errs.Cancelled
 	}
 	l.end(off, m, proto.NotLost)
@@ -51,7 +51,7 @@ func (l *Leases) RetryNow(off uint64, m *life.Message) {
 	if m.DeadLetter() {
 		g.DeadLetters.Redrive(off, m, g.now())
 	} else {
-		g.Unacked.Apply(off, m, m.Retry(g.now()))
+		g.Unacked.Apply(off, m, m.Retry(g.now(), l.expiredMax()))
 	}
 }
 

@@ -49,6 +49,18 @@ func (l *Leases) lease(visibility int64) life.Lease {
 	return life.Lease{Epoch: l.nextEpoch(), Start: now, Deadline: now + visibility}
 }
 
+// expiredMax returns the number at which a message stops counting its expired leases.
+func (l *Leases) expiredMax() uint8 {
+	switch rules := l.g.Rules(); {
+	case rules.ProvesCulprits:
+		return limits.ExpiredLeasesMax
+	case rules.CountsExpiredLeases:
+		return life.SuspectFrom
+	default:
+		return 0
+	}
+}
+
 // track adds message i of b to the unacknowledged set. An event must follow at once.
 func (l *Leases) track(b *block.Block, i uint32) *life.Message {
 	g := l.g
@@ -65,7 +77,7 @@ func (l *Leases) Start(b *block.Block, i uint32, m *life.Message, visibility int
 		m = l.track(b, i)
 	}
 	wasCoalesced := m.Coalesced()
-	g.Unacked.Apply(off, m, m.Deliver(l.lease(visibility), g.Rules().CountsExpiredLeases))
+	g.Unacked.Apply(off, m, m.Deliver(l.lease(visibility), l.expiredMax()))
 	if key := b.Key(i); key.Coalesces() {
 		if code := l.claimKey(off, m, key.ID(), wasCoalesced); code != errs.OK {
 			return nil, code
@@ -136,6 +148,20 @@ func (l *Leases) ExemptHold(off uint64) {
 		m := g.Unacked.Find(off)
 		g.Unacked.Apply(off, m, m.ExemptHold())
 	}
+}
+
+// Offer makes a new lease count for nothing until its worker extends or ends it.
+func (l *Leases) Offer(off uint64, m *life.Message) { l.g.Unacked.Apply(off, m, m.Offer()) }
+
+// Interrupt ends a lease whose worker is stopping. It is a failure if that keeps happening, or if the message must run
+// at most once.
+func (l *Leases) Interrupt(off uint64, m *life.Message, retryAt int64, text []byte) {
+	if p, _ := l.g.Policies.of(m.Dep()); p.maxDeliveries == 1 || m.Interruptions() >= limits.InterruptionsMax {
+		l.Fail(off, m, retryAt, text)
+		return
+	}
+	m.Interrupt()
+	l.HandOffUntil(off, m, retryAt)
 }
 
 // Extend changes the deadline of a live lease.

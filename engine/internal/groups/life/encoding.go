@@ -12,7 +12,7 @@ import (
 
 // A chunk's row is a Layout and its messages in order, each as a difference from the one before:
 //
-//	position | state u8 | [handoffs | claims] | count | consumer | epoch | delivered at | deadline | expiry | stream ID
+//	position | state u8 | [counts | claims] | count | consumer | epoch | delivered at | deadline | expiry | stream ID
 //	with layoutExtended: exempt<<1 + retained | deployment | last error
 //	with layoutSized:    size
 //	with layoutPromised: delete by
@@ -48,7 +48,7 @@ const (
 	coalescedBit = 0x08
 	redrivenBit  = 0x10
 	earlyBit     = 0x20
-	countsBit    = 0x40 // handoffs and claims follow
+	countsBit    = 0x40 // counts and claims follow
 	routedBit    = 0x80
 	unsettledBit = 0x80
 )
@@ -61,8 +61,26 @@ const (
 	jobBits = iota
 )
 
-// expiredShift is the position of the expired leases in the stored handoffs. limits.HandoffsMax leaves them room.
-const expiredShift = 14
+// The counts are one number: the handoffs, and these above them. Their limits leave each other room.
+const (
+	expiredShift       = 14
+	interruptionsShift = 17
+	offeredShift       = 19
+)
+
+func (m *Message) counts() uint64 {
+	return uint64(m.handoffs) | uint64(m.expiredLeases)<<expiredShift | uint64(m.interruptions)<<interruptionsShift |
+		uint64(proto.Flags(m.Offered()))<<offeredShift
+}
+
+func (m *Message) setCounts(counts uint64) {
+	m.handoffs = uint16(counts % (1 << expiredShift))
+	m.expiredLeases = uint8(counts % (1 << interruptionsShift) >> expiredShift)
+	m.interruptions = uint8(counts % (1 << offeredShift) >> interruptionsShift)
+	if counts>>offeredShift != 0 {
+		m.marks |= offered
+	}
+}
 
 // stored has the bits that each state sets in the state byte and the job byte.
 var stored = [stateCount]struct{ state, job byte }{
@@ -131,10 +149,10 @@ func (c *Coder) follow(m *Message) {
 // Append appends the row's next message.
 func (c *Coder) Append(b []byte, m *Message, x *Extras) []byte {
 	b = binary.AppendUvarint(b, uint64(m.position-c.position))
-	if handoffs := m.handoffs | uint16(m.expiredLeases)<<expiredShift; handoffs == 0 && m.claims == 0 {
+	if counts := m.counts(); counts == 0 && m.claims == 0 {
 		b = append(b, m.stateByte())
 	} else {
-		b = binary.AppendUvarint(append(b, m.stateByte()|countsBit), uint64(handoffs))
+		b = binary.AppendUvarint(append(b, m.stateByte()|countsBit), counts)
 		b = binary.AppendUvarint(b, uint64(m.claims))
 	}
 	b = binary.AppendUvarint(b, uint64(m.count))
@@ -168,10 +186,10 @@ func (c *Coder) Read(r *proto.Reader, m *Message, last uint16) (x Extras) {
 	m.position = c.position + uint16(r.UpTo(uint64(last-c.position)))
 	state, job := r.Byte(), byte(0)
 	if state&countsBit != 0 {
-		handoffs := uint16(r.UpTo(math.MaxUint16))
-		m.handoffs, m.expiredLeases = handoffs&(1<<expiredShift-1), uint8(handoffs>>expiredShift)
+		counts := r.UpTo(2<<offeredShift - 1)
+		m.setCounts(counts)
 		m.claims = uint16(r.UpTo(math.MaxUint16))
-		if handoffs == 0 && m.claims == 0 {
+		if counts == 0 && m.claims == 0 {
 			r.Fail()
 		}
 	}
@@ -234,7 +252,7 @@ func (m *Message) decodeState(state, job byte) bool {
 	for s := Leased; s < stateCount; s++ { // a running state precedes its lapsed one
 		if stored[s].state == state && stored[s].job == job {
 			m.state = s
-			return m.reason <= proto.ParkReasonLast
+			return m.reason <= proto.ParkReasonLast && (held.has(s) || !m.Offered())
 		}
 	}
 	return false

@@ -13,22 +13,22 @@ type Lease struct {
 
 func (m *Message) grant(l Lease) { m.epoch, m.deliveredAt, m.deadline = l.Epoch, l.Start, l.Deadline }
 
-// countExpiredLease counts the lease of the state that the message has just left, if that had one.
-func (m *Message) countExpiredLease(from State) {
-	if (held | lapsed).has(from) && m.expiredLeases < ExpiredLeasesMax {
-		m.expiredLeases++
+// withExpiredLease returns the expired leases with that of the present state, if it has one that is no mere offer.
+func (m *Message) withExpiredLease(most uint8) uint8 {
+	if (held | lapsed).has(m.state) && !m.Offered() && m.expiredLeases < most {
+		return m.expiredLeases + 1
 	}
+	return m.expiredLeases
 }
 
-// Deliver leases the message over the queue protocol. With countsExpired, an earlier lease counts as expired.
-func (m *Message) Deliver(l Lease, countsExpired bool) Effects {
+// Deliver leases the message over the queue protocol. An earlier lease counts as expired, up to expiredMax of them.
+func (m *Message) Deliver(l Lease, expiredMax uint8) Effects {
+	expired := m.withExpiredLease(expiredMax)
 	e := m.move(deliver)
-	if countsExpired {
-		m.countExpiredLease(e.From)
-	}
+	m.expiredLeases = expired
 	m.grant(l)
 	m.count, m.consumer, m.claims = m.NextCount(), 0, 0
-	m.marks &^= early
+	m.marks &^= early | offered
 	return e
 }
 
@@ -37,15 +37,34 @@ func (m *Message) Claim(l Lease, consumer, count uint32, isEarly bool) Effects {
 	e := m.move(claim)
 	m.grant(l)
 	m.count, m.exempt, m.consumer, m.claims = count, min(m.exempt, count), consumer, 0
-	m.marks &^= early
+	m.marks &^= early | offered
 	if isEarly {
 		m.marks |= early
 	}
 	return e
 }
 
+// Offer makes a new lease count neither as a delivery nor as an expired lease, until its worker extends or ends it.
+func (m *Message) Offer() Effects {
+	e := m.move(offer)
+	if m.Used() > 0 && !m.Offered() {
+		m.exempt++
+		m.marks |= offered
+	}
+	return e
+}
+
+// endOffer undoes Offer, because the worker has answered.
+func (m *Message) endOffer() {
+	if held.has(m.state) && m.Offered() {
+		m.exempt -= min(m.exempt, 1)
+		m.marks &^= offered
+	}
+}
+
 // Extend moves the end of the lease.
 func (m *Message) Extend(deadline int64) Effects {
+	m.endOffer()
 	e := m.move(extend)
 	m.deadline = deadline
 	return e
@@ -87,7 +106,10 @@ func (m *Message) Absorb() Effects {
 func (m *Message) Coalesce(at int64) Effects { return m.undeliver(coalesce, at) }
 
 // TakeBack undoes a delivery that no handler has seen. The message is deliverable from the given time.
-func (m *Message) TakeBack(at int64) Effects { return m.undeliver(takeBack, at) }
+func (m *Message) TakeBack(at int64) Effects {
+	m.endOffer()
+	return m.undeliver(takeBack, at)
+}
 
 func (m *Message) undeliver(ev event, at int64) Effects {
 	e := m.move(ev)
@@ -117,6 +139,7 @@ func (m *Message) ComeDue() Effects {
 // is HandlerReturns and Release or Park, and a snooze is HandlerReturns and HandOff.
 func (m *Message) HandlerReturns() {
 	m.move(handlerReturns)
+	m.endOffer()
 	m.expiredLeases = 0
 }
 
@@ -129,10 +152,17 @@ func (m *Message) Release(at int64) Effects {
 
 // HandOff ends the lease without using a delivery. The message is deliverable from the given time.
 func (m *Message) HandOff(at int64) Effects {
+	m.endOffer()
 	e := m.move(handOff)
 	m.handoffs++
 	m.exempt, m.deadline = min(m.exempt+1, m.count), at
 	return e
+}
+
+// Interrupt counts a delivery that its worker's stop has ended. It precedes HandOff.
+func (m *Message) Interrupt() {
+	m.move(interrupt)
+	m.interruptions++
 }
 
 // Recount sets the delivery count, for XNACK. It precedes Nack, or the event by which the group gives up.
@@ -149,11 +179,11 @@ func (m *Message) Nack(l Lease) Effects {
 	return e
 }
 
-// Retry makes a waiting message due by now.
-func (m *Message) Retry(now int64) Effects {
-	due := m.Due()
+// Retry makes a waiting message due by now. expiredMax is as for Deliver.
+func (m *Message) Retry(now int64, expiredMax uint8) Effects {
+	due, expired := m.Due(), m.withExpiredLease(expiredMax)
 	e := m.move(retry)
-	m.countExpiredLease(e.From)
+	m.expiredLeases = expired
 	m.deadline, m.consumer = min(due, now), 0
 	return e
 }
@@ -217,7 +247,7 @@ func (m *Message) Announce() Effects {
 // FailLate records that the delivery which an unsettled dead letter waited for has failed.
 func (m *Message) FailLate() Effects { return m.move(failLate) }
 
-// Redrive makes a dead letter deliverable at the given time, with a new allowance of deliveries.
+// Redrive makes a dead letter deliverable at the given time, with a new allowance of deliveries. A suspect stays one.
 func (m *Message) Redrive(how Redriven, epoch uint64, at int64) Effects {
 	ev := redrive
 	if how == Restarted {
@@ -225,6 +255,7 @@ func (m *Message) Redrive(how Redriven, epoch uint64, at int64) Effects {
 	}
 	e := m.move(ev)
 	m.epoch, m.deadline, m.exempt, m.reason, m.redriven = epoch, at, m.count, proto.ParkUnknown, how
+	m.expiredLeases, m.interruptions = min(m.expiredLeases, SuspectFrom), 0
 	return e
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/internal/limits"
 )
 
 var stateNames = [stateCount]string{"None", "Leased", "Routed", "Cancelled", "Lapsed", "LapsedRouted", "LapsedCancelled",
@@ -42,10 +43,11 @@ var events = [eventCount]struct {
 	name   string
 	happen func(m *Message, a args) Effects
 }{
-	deliver: {"deliver", func(m *Message, a args) Effects { return m.Deliver(a.lease(), true) }},
+	deliver: {"deliver", func(m *Message, a args) Effects { return m.Deliver(a.lease(), limits.ExpiredLeasesMax) }},
 	claim: {"claim", func(m *Message, a args) Effects {
 		return m.Claim(a.lease(), uint32(a["consumer"]), uint32(a["count"]), a["early"] > 0)
 	}},
+	offer:          {"offer", func(m *Message, _ args) Effects { return m.Offer() }},
 	extend:         {"extend", func(m *Message, a args) Effects { return m.Extend(a["until"]) }},
 	route:          {"route", func(m *Message, _ args) Effects { return m.Route() }},
 	takeOver:       {"take-over", func(m *Message, a args) Effects { return m.TakeOver(a.lease()) }},
@@ -56,12 +58,13 @@ var events = [eventCount]struct {
 	lapse:          {"lapse", func(m *Message, a args) Effects { return m.Lapse(a["at"]) }},
 	comeDue:        {"come-due", func(m *Message, _ args) Effects { return m.ComeDue() }},
 	handlerReturns: {"handler-returns", without(func(m *Message, _ args) { m.HandlerReturns() })},
+	interrupt:      {"interrupt", without(func(m *Message, _ args) { m.Interrupt() })},
 	release:        {"release", func(m *Message, a args) Effects { return m.Release(a["until"]) }},
 	handOff:        {"hand-off", func(m *Message, a args) Effects { return m.HandOff(a["until"]) }},
 	takeBack:       {"take-back", func(m *Message, a args) Effects { return m.TakeBack(a["until"]) }},
 	recount:        {"recount", without(func(m *Message, a args) { m.Recount(uint32(a["count"])) })},
 	nack:           {"nack", func(m *Message, a args) Effects { return m.Nack(a.lease()) }},
-	retry:          {"retry", func(m *Message, a args) Effects { return m.Retry(a["at"]) }},
+	retry:          {"retry", func(m *Message, a args) Effects { return m.Retry(a["at"], limits.ExpiredLeasesMax) }},
 	cancel:         {"cancel", func(m *Message, _ args) Effects { return m.Cancel() }},
 	park:           {"park", func(m *Message, a args) Effects { return m.Park(a.parking(proto.ParkReleased)) }},
 	parkMidDelivery: {"park-mid-delivery", func(m *Message, a args) Effects {
@@ -105,6 +108,7 @@ func describe(m *Message, e Effects) string {
 	add("exempt", int64(m.exempt))
 	add("handoffs", int64(m.handoffs))
 	add("expired", int64(m.expiredLeases))
+	add("interruptions", int64(m.interruptions))
 	add("claims", int64(m.claims))
 	add("consumer", int64(m.consumer))
 	if m.Pending() {
@@ -118,6 +122,9 @@ func describe(m *Message, e Effects) string {
 		if m.marks&(1<<i) != 0 {
 			text += " " + name
 		}
+	}
+	if m.Offered() {
+		text += " offered"
 	}
 	var tasks []string
 	for i, name := range taskNames {

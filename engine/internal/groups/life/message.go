@@ -16,7 +16,7 @@ type Message struct {
 	epoch, dep                              uint64
 	count, exempt, consumer                 uint32
 	position, handoffs, claims              uint16
-	expiredLeases                           uint8
+	expiredLeases, interruptions            uint8
 	state                                   State
 	marks                                   marks
 	reason                                  proto.ParkReason
@@ -36,6 +36,7 @@ const (
 	ready
 	unannounced
 	retained
+	offered
 )
 
 // marksOf returns the marks that a message can have in a state.
@@ -45,6 +46,9 @@ func marksOf(s State) (can marks) {
 	}
 	if (held | lapsed | cancelled).has(s) {
 		can |= early
+	}
+	if (held | lapsed).has(s) {
+		can |= offered
 	}
 	if waiting.has(s) {
 		can |= ready
@@ -79,6 +83,9 @@ func (m *Message) Unannounced() bool { return m.marks&unannounced != 0 }
 
 // Retained reports whether the message is or was a dead letter, and expires later than its own retention allows.
 func (m *Message) Retained() bool { return m.marks&retained != 0 }
+
+// Offered reports whether the message's lease counts for nothing, because its worker has yet to say that it starts.
+func (m *Message) Offered() bool { return m.marks&offered != 0 }
 
 // Redriven says whether and how a pending message came back from being a dead letter.
 type Redriven uint8
@@ -233,17 +240,20 @@ func (m *Message) Count() uint32 { return m.count }
 // NextCount returns Count after one more delivery. It saturates, because XNACK FATAL and RETRYCOUNT set the maximum.
 func (m *Message) NextCount() uint32 { return min(m.count, math.MaxUint32-1) + 1 }
 
-// Used counts the deliveries that count against the limit: all but a hold, handoffs, and those before a redrive.
+// Used counts the deliveries that count against the limit: all but a hold, handoffs, offers, and those before a redrive.
 func (m *Message) Used() uint32 { return m.count - m.exempt }
 
 // Handoffs counts the deliveries that were given back without failing.
 func (m *Message) Handoffs() uint16 { return m.handoffs }
 
-// ExpiredLeasesMax is where ExpiredLeases stops counting.
-const ExpiredLeasesMax = 2
+// SuspectFrom is the number of expired leases from which a message may be what kills its workers.
+const SuspectFrom = 2
 
 // ExpiredLeases counts the leases that have run out since the message's handler last returned.
 func (m *Message) ExpiredLeases() int { return int(m.expiredLeases) }
+
+// Interruptions counts the deliveries since the last redrive that a worker's stop has ended, and that were handed off.
+func (m *Message) Interruptions() int { return int(m.interruptions) }
 
 // Attempts counts the deliveries except handoffs, and those before a restart.
 func (m *Message) Attempts() uint32 {

@@ -73,6 +73,7 @@ type event uint8
 const (
 	deliver event = iota
 	claim
+	offer
 	extend
 	route
 	takeOver
@@ -83,6 +84,7 @@ const (
 	lapse
 	comeDue
 	handlerReturns
+	interrupt
 	release
 	handOff
 	takeBack
@@ -122,6 +124,7 @@ var transitions = []struct {
 	{deliver, open, Leased, Save | SetLeaseTimer},
 	{claim, none, Leased, Save | SetLeaseTimer | SetExpiryTimer},
 	{claim, open, Leased, Save | SetLeaseTimer},
+	{offer, held, same, Save},
 	{extend, held, same, Save | SetLeaseTimer},
 	{route, held, Routed, Save},
 	{takeOver, 1 << Routed, Leased, Save | SetLeaseTimer},
@@ -140,6 +143,7 @@ var transitions = []struct {
 
 	// A delivery ends without success.
 	{handlerReturns, held, same, 0},
+	{interrupt, held, same, 0},
 	{release, held, Released, Save | SetRetryTimer},
 	{handOff, held, Released, Save | SetRetryTimer},
 	{takeBack, held, Released, Save | SetRetryTimer},

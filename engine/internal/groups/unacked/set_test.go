@@ -66,7 +66,7 @@ func newFixture(t *testing.T) *fixture {
 	for off := range uint64(messages) {
 		b, i := f.At(off)
 		m := f.Add(b, i, 0)
-		f.Apply(off, m, m.Deliver(life.Lease{Epoch: off + 1, Start: f.Now(), Deadline: f.Now() + 1000*int64(messages-off)}, true))
+		f.Apply(off, m, m.Deliver(life.Lease{Epoch: off + 1, Start: f.Now(), Deadline: f.Now() + 1000*int64(messages-off)}, life.SuspectFrom))
 	}
 	return f
 }

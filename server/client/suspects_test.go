@@ -14,7 +14,7 @@ import (
 )
 
 // The consumers of one client are one worker.
-func TestMessageRunsAloneAmongAClientsConsumers(t *testing.T) {
+func TestAClientsConsumersRunOneSuspect(t *testing.T) {
 	_, c, admin := startNode(t)
 	must := func(_ any, err error) {
 		t.Helper()
@@ -32,18 +32,20 @@ func TestMessageRunsAloneAmongAClientsConsumers(t *testing.T) {
 			return err
 		}))
 	}
-	must(admin.CreateGroup(t.Context(), "suspects", "g", wire.Start{}, api.Settings{"maxDeliveries": 2}))
-	suspect, slow := publish(t, c, "suspects", "x"), publish(t, c, "others", "slow")
-	response, err := admin.Receive(t.Context(), "suspects", "g", api.ReceiveOptions{Visibility: time.Second})
-	must(nil, err)
-	must(response.All())
-	await("suspects", suspect, "ready")
+	ids := map[string]string{}
+	for _, topic := range []string{"first", "second"} {
+		must(admin.CreateGroup(t.Context(), topic, "g", wire.Start{}, api.Settings{"maxDeliveries": 2}))
+		ids[topic] = publish(t, c, topic, "x")
+		response, err := admin.Receive(t.Context(), topic, "g", api.ReceiveOptions{Visibility: time.Second})
+		must(nil, err)
+		must(response.All())
+	}
 
 	ctx, stop := context.WithCancel(t.Context())
 	var consumers sync.WaitGroup
 	defer consumers.Wait()
 	defer stop()
-	finish, beside := make(chan struct{}), make(chan int, 1)
+	started, finish := make(chan struct{}), make(chan struct{})
 	consume := func(topic string, handler client.Handler) {
 		consumers.Go(func() {
 			if err := c.Consume(ctx, topic, "g", handler, client.ConsumeOptions{Concurrency: 2, ShutdownTimeout: -1}); err != nil {
@@ -51,23 +53,18 @@ func TestMessageRunsAloneAmongAClientsConsumers(t *testing.T) {
 			}
 		})
 	}
-	consume("others", func(ctx context.Context, _ *client.Delivery) error {
+	consume("first", func(ctx context.Context, _ *client.Delivery) error {
+		close(started)
 		select {
 		case <-finish:
 		case <-ctx.Done():
 		}
 		return nil
 	})
-	await("others", slow, "leased")
-	consume("suspects", func(ctx context.Context, _ *client.Delivery) error {
-		g, err := admin.Group(ctx, "others", "g")
-		beside <- g.Inflight
-		return err
-	})
-	await("suspects", suspect, "leased")
+	<-started
+	consume("second", func(context.Context, *client.Delivery) error { return nil })
+	await("second", ids["second"], "waiting")
+	await("second", publish(t, c, "second", "healthy"), "acknowledged")
 	close(finish)
-	if n := <-beside; n > 0 {
-		t.Errorf("it ran beside %d other messages", n)
-	}
-	await("others", publish(t, c, "others", "later"), "acknowledged")
+	await("second", ids["second"], "acknowledged")
 }
