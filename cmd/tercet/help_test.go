@@ -79,6 +79,10 @@ func TestUsageErrors(t *testing.T) {
 		{"version", "extra"},
 		{"version", "--frobnicate"},
 		{"version", "-o", "yaml"},
+		{"version", "-o", "json", "--output=text"},
+		{"backup", "restore", "dest", "--live", "--data", "d", "--id", "a", "--id", "b"},
+		{"receive", "orders", "--group", "a", "--group", "b"},
+		{"apply", "-f", "a.yaml", "-f", "b.yaml"},
 		{"subscription", "create", "orders", "--group", "g"},
 		{"subscription", "create", "orders", "--group", "g", "--url", "https://x.example.com", "--retry-after", "1500ms"},
 	} {
@@ -87,6 +91,15 @@ func TestUsageErrors(t *testing.T) {
 			t.Errorf("%q: exit %d, stdout %q, stderr %q", args, code, out, stderr)
 		}
 	}
+}
+
+// Without a check of its arguments, a command would accept and ignore any.
+func TestEveryCommandChecksItsArguments(t *testing.T) {
+	visit(newApp(nil, nil, nil, nil).root(), nil, func(c *cobra.Command, _ []string) {
+		if c.Args == nil {
+			t.Error(c.CommandPath())
+		}
+	})
 }
 
 // TestHints: the commands that errors advise exist.

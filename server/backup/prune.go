@@ -51,7 +51,7 @@ func Prune(ctx context.Context, s Store, o PruneOptions) (Pruned, error) {
 	}
 	defer lock.Release()
 	p, needed, err := planPrune(ctx, s, o)
-	if err != nil {
+	if err != nil || needed == nil {
 		return p, err
 	}
 	var obsolete []string
@@ -94,7 +94,8 @@ func deleteLocked(ctx context.Context, s Store, lock Lock, names []string) error
 	return nil
 }
 
-// planPrune chooses the backups to delete and collects the chunks of the others.
+// planPrune chooses the backups to delete and collects the chunks of the others. If a named backup has to stay, it refuses
+// the whole request, and needed is nil.
 func planPrune(ctx context.Context, s Store, o PruneOptions) (p Pruned, needed map[digest]bool, err error) {
 	all, err := ids(ctx, s)
 	if err != nil {
@@ -151,6 +152,9 @@ func planPrune(ctx context.Context, s Store, o PruneOptions) (p Pruned, needed m
 				needed[k.Sum] = true
 			}
 		}
+	}
+	if slices.ContainsFunc(p.Spared, func(kept Spared) bool { return sets.named[kept.ID] }) {
+		return Pruned{Deleted: []string{}, Kept: len(all), Spared: p.Spared}, nil, nil
 	}
 	slices.Sort(p.Deleted)
 	p.DeletedSets = sets.obsolete(remaining)

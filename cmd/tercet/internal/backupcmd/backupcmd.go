@@ -177,7 +177,7 @@ func (a *app) list() *cobra.Command {
 }
 
 func (a *app) verify() *cobra.Command {
-	var id string
+	var ids []string
 	var identity identityFiles
 	cmd := &cobra.Command{
 		Use:   "verify DEST",
@@ -194,7 +194,7 @@ node still has its data. Encrypted backups need no identity; with --identity the
 			if err != nil {
 				return err
 			}
-			backups, err := toVerify(ctx, s, id, identities)
+			backups, err := allToVerify(ctx, s, ids, identities)
 			if len(backups) == 0 {
 				return err
 			}
@@ -213,9 +213,26 @@ node still has its data. Encrypted backups need no identity; with --identity the
 			return a.report(map[string]int{"verified": len(backups)}, "verified %s", count(len(backups)))
 		}),
 	}
-	cmd.Flags().StringVar(&id, "id", "", "`ID` of the only backup or backup set to verify (default: all)")
+	cmd.Flags().StringSliceVar(&ids, "id", nil, "`IDs` of the only backups or backup sets to verify (default: all)")
 	identity.register(cmd)
 	return cmd
+}
+
+// allToVerify is toVerify for several IDs. Without any, it selects all backups.
+func allToVerify(ctx context.Context, s backup.Store, ids []string, identities []age.Identity) (all []*backup.Manifest, err error) {
+	if len(ids) == 0 {
+		ids = []string{""}
+	}
+	for _, id := range ids {
+		backups, damage := toVerify(ctx, s, id, identities)
+		err = errors.Join(err, damage)
+		for _, m := range backups {
+			if !slices.ContainsFunc(all, func(other *backup.Manifest) bool { return other.ID() == m.ID() }) {
+				all = append(all, m)
+			}
+		}
+	}
+	return all, err
 }
 
 // toVerify returns the readable backups that an ID selects, all for "", and the damage in their manifests and sets.
@@ -252,7 +269,7 @@ func (a *app) prune() *cobra.Command {
 		Long: `Without --keep or --id it deletes only the leftovers of interrupted backups.
 
 Before it deletes backups of a cluster, it verifies one that stays. If none verifies, it also keeps the newest one that does, or
-else all of them, and exits with 4.`,
+else all of them, and exits with 4. If that keeps a backup which --id names, it deletes nothing.`,
 		Example: cli.Examples(`
 			tercet backup prune /mnt/backups/tercet --keep 7
 			tercet backup prune s3://acme-backups/tercet --keep 30 --dry-run

@@ -29,6 +29,8 @@ type App struct {
 	Output OutputFormat
 	// notes keeps lines on err whole.
 	notes sync.Mutex
+	// args is the command line.
+	args []string
 	// root and target serve Targeted.
 	root   *cobra.Command
 	target atomic.Pointer[target]
@@ -49,6 +51,7 @@ func (a *App) InImage() bool {
 func (a *App) Run(root *cobra.Command, args []string) int {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
+	a.args = args
 	root.SetArgs(args)
 	cmd, err := root.ExecuteContextC(ctx)
 	if err == nil {
@@ -103,6 +106,10 @@ unknown (the request may have been carried out).`,
 			return cmd.Help()
 		},
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
+			_, own, _ := cmd.Root().Find(a.args) // it has found cmd before
+			if err := refuseRepeatedFlags(cmd, own); err != nil {
+				return err
+			}
 			a.warnOfEmptyFlags(cmd)
 			return a.prepare(cmd)
 		},

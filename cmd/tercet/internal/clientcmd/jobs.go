@@ -2,8 +2,10 @@ package clientcmd
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"math"
+	"slices"
 	"strconv"
 	"time"
 
@@ -22,6 +24,7 @@ waiting job first. A dash is a number that the keys do not tell. A queue is name
 the common prefix of its keys, such as bull:mail, queue:default or celery.
 
 Listing the names needs the admin scope. With the monitor scope, give them as arguments.
+The exit code is 3 if one of those has no keys, or does not match --match.
 See docs/monitoring.md.`, `
 			tercet jobs
 			tercet jobs bull:mail queue:default
@@ -40,13 +43,20 @@ See docs/monitoring.md.`, `
 			if list.NamesHidden && list.Total > 0 {
 				a.Note("the names are hidden: listing them needs the admin scope")
 			}
-			return a.Print(list, func(w io.Writer) error {
+			err = a.Print(list, func(w io.Writer) error {
 				if list.Total == 0 {
 					a.Note("no job queues found")
 					return nil
 				}
 				return printJobQueues(w, list.Queues)
 			})
+			missing := slices.DeleteFunc(names, func(name string) bool {
+				return slices.ContainsFunc(list.Queues, func(q wire.JobQueue) bool { return q.Name == name })
+			})
+			if err != nil || len(missing) == 0 {
+				return err
+			}
+			return cli.WithExit(cli.ExitNotFound, fmt.Errorf("no job queue is named %q; this command only lists queues", missing))
 		})
 	cmd.GroupID = cli.GroupDiagnose
 	return cmd
