@@ -96,5 +96,8 @@ func TestPlanCountsInAnotherCellAndProceedsWithoutIt(t *testing.T) {
 	contains(t, out, "runs 1 stored message again")
 	in.cut(0, 1)
 	root.awaitUp(1)
-	contains(t, root.cli(manifest+"new", "apply -f - --prune"), "the plan is incomplete")
+	out, err = root.run(manifest+"new", "apply -f - --prune")
+	equal(t, "refused to prune", err != nil, true)
+	contains(t, out, "the plan is incomplete")
+	contains(t, root.cli(manifest+"new", "apply -f -"), "the plan is incomplete")
 }

@@ -56,6 +56,8 @@ type desired struct {
 	application wire.Application
 	// strict refuses a change that would repeat or strand messages.
 	strict bool
+	// skipsTrigger is set if a vercel.json has a trigger that is not read, whose subscription must not be pruned.
+	skipsTrigger bool
 	// apps is wire.PlanRequest.Apps.
 	apps map[string]string
 }
@@ -248,7 +250,10 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 	for i := range m.Vercel {
 		v := &m.Vercel[i]
 		v.File = cmp.Or(v.File, "vercel.json")
-		more, err := ReadVercel(relativeTo(dir, userfile.ExpandHome(v.File, getenv)), v.App, v.DeploymentID, source, warn)
+		path := relativeTo(dir, userfile.ExpandHome(v.File, getenv))
+		more, err := ReadVercel(path, v.App, v.DeploymentID, source, warn)
+		data, _ := userfile.Read(path) // ReadVercel has reported its error
+		want.skipsTrigger = want.skipsTrigger || vercel.SkipsTrigger(data)
 		item := newManifestItem(file, &nodes.Vercel[i], v.File)
 		invalid.AddIf(err != nil, "%s:%d: %w", file, item.line, err)
 		for j := range more {
@@ -313,7 +318,7 @@ func ReadVercel(file, app, deployment, source string, warn func(string, ...any))
 			"otherwise remove the trigger", file, missing.Line, missing.Name)
 	}
 	if len(consumers) == 0 {
-		warn("WARNING: %s has no queue trigger in functions.*.experimentalTriggers", file)
+		warn("WARNING: %s has no queue trigger in functions.*.triggers or experimentalTriggers", file)
 	}
 	var subs []wire.Subscription
 	for _, c := range consumers {
@@ -412,7 +417,8 @@ nothing and exits 4 if it would itself repeat or strand messages, unless the fil
 It then creates and updates topics, groups, subscriptions and schedules to match a YAML file, which can also refer
 to a vercel.json. Applying the same file again changes nothing, and neither does a file with an invalid item.
 --prune deletes the subscriptions and schedules that have the file's source and are no longer in it, and
-never a topic or a group. A setting that the file had set, and no longer names, returns to its default.
+never a topic or a group. It refuses to if the plan is incomplete, or a trigger is ignored.
+A setting that the file had set, and no longer names, returns to its default.
 A deployment keeps its subscriptions until it has been idle for 15 minutes.
 With TERCET_PREVIEW set, the source, topics and schedules get the prefix of that preview.
 docs/manifests.md describes the format.`,
@@ -440,6 +446,9 @@ docs/manifests.md describes the format.`,
 			if err := p.announce(ctx, p.strict && !force); err != nil {
 				return err
 			}
+			if (p.unplanned || p.skipsTrigger) && !force && p.removesAnything(schedules) {
+				return cli.WithExit(cli.ExitPrecondition, errIncomplete)
+			}
 			counts := map[string]int{}
 			err = p.execute(ctx, schedules, dryRun, func(s step) error {
 				counts[s.kind()]++
@@ -464,7 +473,7 @@ docs/manifests.md describes the format.`,
 	cmd.Flags().BoolVar(&prune, "prune", false, "delete subscriptions and schedules with the same source that are not in the file")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "print the changes without making them")
 	cmd.Flags().BoolVar(&takeOver, "take-over", false, "replace subscriptions and schedules that belong to another source")
-	cmd.Flags().BoolVar(&force, "force", false, "apply the manifest even if messages run again or reach nobody")
+	cmd.Flags().BoolVar(&force, "force", false, "apply the manifest even if messages run again or reach nobody, or the plan is incomplete")
 	_ = cmd.MarkFlagRequired("file") // there is such a flag
 	return cmd
 }

@@ -95,7 +95,8 @@ func (p *planner) checkKeptGroup(ctx context.Context, c *settingsChange) error {
 	return err
 }
 
-// planRemoved prepares --prune for the topics and groups that the manifest no longer has: their settings are reset.
+// planRemoved prepares --prune for the topics and groups that the manifest no longer has: their settings are reset,
+// except those of a group that has messages.
 // A manifest that has none of its source's topics may be another application's, and leaves them alone.
 func (p *planner) planRemoved(ctx context.Context) error {
 	topics := slices.Sorted(maps.Keys(p.declared.own))
@@ -116,12 +117,34 @@ func (p *planner) planRemoved(ctx context.Context) error {
 				return err
 			}
 			maps.Copy(c.given, c.deferred)
-			if c.Change == "changed" {
+			if c.Change != "changed" {
+				continue
+			}
+			switch n, err := p.unfinished(ctx, topic, group); {
+			case err != nil:
+				return c.item.errorf("%w", err)
+			case n > 0:
+				p.warn("note: %s keeps its settings while it has messages (%d); a later --prune resets them", c.item.label, n)
+				p.draining = append(p.draining, [2]string{topic, group})
+			default:
 				p.removed = append(p.removed, c)
 			}
 		}
 	}
 	return nil
+}
+
+// unfinished counts the messages that a group may yet deliver, delayed ones and dead letters included. It is 0 without a group.
+func (p *planner) unfinished(ctx context.Context, topic, group string) (uint64, error) {
+	if group == "" {
+		return 0, nil
+	}
+	t, err := p.cl.Topic(ctx, topic) // first, because a delayed message may come due meanwhile
+	if err != nil {
+		return 0, err
+	}
+	g, err := p.cl.Group(ctx, topic, group)
+	return t.Delayed + g.Depth + uint64(g.Parked), err
 }
 
 // declare records the manifest's topics and groups. Until its changes are done, the record also keeps what they reset, so that
@@ -151,6 +174,11 @@ func (p *planner) declarationOf(topic string, done bool) wire.Declaration {
 	if !done || !p.forgets {
 		d.Settings = old.Settings
 		maps.Copy(d.Groups, old.Groups)
+	}
+	for _, kept := range p.draining {
+		if kept[0] == topic {
+			d.Groups[kept[1]] = old.Groups[kept[1]]
+		}
 	}
 	maps.Copy(d.Aliases, old.Aliases) // workers with such a name may still run after a rollback
 	for i := range p.settings {

@@ -129,6 +129,21 @@ func TestPruneResetsRemovedEntries(t *testing.T) {
 	}
 }
 
+func TestRemovedGroupKeepsItsSettingsWhileItHasMessages(t *testing.T) {
+	s := newSite(t)
+	v1 := workerManifest("a")
+	s.passes(workerManifest("a", "b, ordered: true, keyRate: 10/m"))
+	s.must("send", "orders", "m")
+	s.passes(v1, "keeps its settings while it has messages (1)", "0 changed")
+	s.groupShows("b", `"keyRate":"10/m"`)
+	s.works("b", api.ReceiveOptions{}, 1)
+	s.passes(v1, "keyRate: 10/m → -", "1 changed")
+
+	s.passes(workerManifest("a", "b, ordered: true"))
+	s.must("send", "orders", "m", "--delay", "1h")
+	s.passes(v1, "keeps its settings", "0 changed")
+}
+
 func TestPreviewDeleteForgetsItsDeclarations(t *testing.T) {
 	s := newSite(t)
 	s.passes(workerManifest("g"))

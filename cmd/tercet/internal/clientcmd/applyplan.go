@@ -39,6 +39,8 @@ type planner struct {
 	// forgets is set if the source's topics and groups that the manifest lacks leave the record. removed resets their settings.
 	forgets bool
 	removed []settingsChange
+	// draining has the topic and name of the removed groups that keep their settings and their record, because they have messages.
+	draining [][2]string
 }
 
 // plan completes p.settings and returns the changes to schedules.

@@ -44,6 +44,24 @@ func (a *app) targetFindings(findings []wire.Finding) []wire.Finding {
 var errStrict = errors.New("nothing was changed, because messages would run again or reach nobody; " +
 	"use the fix above, or pass --force to apply it anyway")
 
+var errIncomplete = errors.New("nothing was changed: the plan is incomplete or a trigger is ignored, so --prune could remove what is still needed; " +
+	"remove the cause above, leave out --prune, or pass --force")
+
+// removesAnything reports whether --prune deletes or resets something. A recorded deployment that the file no longer has only
+// retires, and the cluster decides when.
+func (p *planner) removesAnything(schedules []scheduleChange) bool {
+	removed := func(old wire.Subscription) bool {
+		sameDeployment := func(s wire.Subscription) bool { return s.DeploymentID == old.DeploymentID }
+		same := func(s wire.Subscription) bool {
+			return sameDeployment(s) && s.Topic == old.Topic && s.ConsumerGroup == old.ConsumerGroup
+		}
+		retires := old.DeploymentID != "" && p.application.Source != "" && !slices.ContainsFunc(p.subscriptions, sameDeployment)
+		return !old.Retiring && !retires && !slices.ContainsFunc(p.subscriptions, same)
+	}
+	return p.prune && (len(p.removed) > 0 || slices.ContainsFunc(p.stored, removed) ||
+		slices.ContainsFunc(schedules, func(c scheduleChange) bool { return c.Change == "deleted" }))
+}
+
 // fetchPlan returns the node's plan, and warns if there is none.
 func fetchPlan(ctx context.Context, cl *api.Client, r wire.PlanRequest, warn warnFunc) (_ wire.Plan, ok bool) {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)

@@ -272,6 +272,22 @@ func TestPlanKeepsAChangedSecretForADay(t *testing.T) {
 	}
 }
 
+func TestPruneKeepsTheSubscriptionOfARenamedListOfTriggers(t *testing.T) {
+	s := newSite(t)
+	manifest := func(lists ...string) string {
+		for i, list := range lists {
+			lists[i] = `"` + list + `": [{"type": "queue/v2beta", "topic": "orders"}]`
+		}
+		file := clitest.File(t, `{"functions": {"api/orders.js": {`+strings.Join(lists, ", ")+`}}}`)
+		return "source: shop\nvercel: [{app: 'https://app.example.com', file: '" + file + "'}]"
+	}
+	s.apply(manifest("experimentalTriggers"), "--prune", true, "1 created")
+	s.apply(manifest("triggers"), "--prune", true, "0 deleted, 1 unchanged")
+	s.apply(manifest("triggers", "experimentalTriggers"), "--prune", true, "0 deleted, 1 unchanged")
+	s.apply(manifest("queueTriggers"), "--prune", false, "is ignored", "nothing was changed")
+	s.apply(manifest("queueTriggers"), "--prune --force", true, "1 deleted")
+}
+
 func TestPlanThatIsMissingWarnsAndProceeds(t *testing.T) {
 	s := newSite(t)
 	s.passes(s.manifest("a", "null", "orders"))
@@ -286,7 +302,8 @@ func TestPlanThatIsMissingWarnsAndProceeds(t *testing.T) {
 	}
 	s.must("group", "pause", "orders", "api/orders.js")
 	s.must("send", "orders", "m")
-	s.apply(s.manifest("a", "null", "billing"), "--prune", true, "the plan is incomplete", "1 created", "leaves behind",
+	s.apply(s.manifest("a", "null", "billing"), "--prune", false, "the plan is incomplete", "nothing was changed")
+	s.apply(s.manifest("a", "null", "billing"), "--prune --force", true, "the plan is incomplete", "1 created", "leaves behind",
 		"keepGroups: {api/billing.js: api/orders.js}")
 	s.prints("schedule create own --topic orders --cron @daily", "the plan is incomplete")
 }

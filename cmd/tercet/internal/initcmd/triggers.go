@@ -60,7 +60,7 @@ func (p project) vercelTriggers() (places []string) {
 		data := []byte(p.text(name))
 		found := regexp.MustCompile(`queue/v\d`).FindAllIndex(data, -1)
 		if found == nil && name == "vercel.ts" { // it may import them
-			found = regexp.MustCompile(`experimentalTriggers`).FindAllIndex(data, -1)
+			found = regexp.MustCompile(`experimentalTriggers|\btriggers\b`).FindAllIndex(data, -1)
 		}
 		var lines []string
 		for _, at := range found {

@@ -25,6 +25,13 @@ func Ignored(data []byte) []string {
 	return ignored(file, nil)
 }
 
+const unknownKey = "unknown key "
+
+// SkipsTrigger reports whether Ignored has a whole trigger.
+func SkipsTrigger(data []byte) bool {
+	return slices.ContainsFunc(Ignored(data), func(warning string) bool { return !strings.HasPrefix(warning, unknownKey) })
+}
+
 // ignored searches v, which is at the given keys and indexes.
 func ignored(v any, at []string) (warnings []string) {
 	switch v := v.(type) {
@@ -38,14 +45,15 @@ func ignored(v any, at []string) (warnings []string) {
 		kind, _ := v["type"].(string)
 		queue := strings.HasPrefix(kind, "queue/")
 		// encoding/json matches keys without regard to case.
-		read := len(at) == 4 && strings.EqualFold(at[0], "functions") && strings.EqualFold(at[2], "experimentalTriggers")
+		read := len(at) == 4 && strings.EqualFold(at[0], "functions") &&
+			(strings.EqualFold(at[2], "triggers") || strings.EqualFold(at[2], "experimentalTriggers"))
 		switch {
 		case queue && !read:
-			return []string{fmt.Sprintf("the queue trigger at %s is ignored: only functions.*.experimentalTriggers is read. Move it there, or create a subscription for it", place)}
+			return []string{fmt.Sprintf("the queue trigger at %s is ignored: only functions.*.triggers and experimentalTriggers are read. Move it there, or create a subscription for it", place)}
 		case queue:
 			for _, key := range keys {
 				if !slices.ContainsFunc(triggerKeys, func(known string) bool { return strings.EqualFold(known, key) }) {
-					warnings = append(warnings, fmt.Sprintf("unknown key %q of the trigger at %s is ignored; the keys are %s", key, place, strings.Join(triggerKeys, ", ")))
+					warnings = append(warnings, fmt.Sprintf(unknownKey+"%q of the trigger at %s is ignored; the keys are %s", key, place, strings.Join(triggerKeys, ", ")))
 				}
 			}
 		case read && v["topic"] != nil:

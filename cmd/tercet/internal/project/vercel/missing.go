@@ -21,7 +21,7 @@ func MissingFiles(data []byte, project fs.FS) (missing []MissingFile) {
 		return nil
 	}
 	for _, key := range l.patterns {
-		if slices.ContainsFunc(c.Functions[key].Triggers, trigger.queue) && !isPattern(key) && gone(key, project) {
+		if slices.ContainsFunc(c.Functions[key].triggers(), trigger.queue) && !isPattern(key) && gone(key, project) {
 			missing = append(missing, MissingFile{key, l.line("functions", key)})
 		}
 	}

@@ -44,7 +44,31 @@ type config struct {
 }
 
 type function struct {
-	Triggers []trigger `json:"experimentalTriggers"`
+	Triggers []trigger `json:"triggers"`
+	// Experimental is the former name of Triggers.
+	Experimental []trigger `json:"experimentalTriggers"`
+}
+
+// triggers returns those of both lists. One that is in both counts once.
+func (f function) triggers() []trigger {
+	all := slices.Clone(f.Triggers)
+	for _, t := range f.Experimental {
+		if !slices.ContainsFunc(f.Triggers, func(other trigger) bool { return reflect.DeepEqual(t, other) }) {
+			all = append(all, t)
+		}
+	}
+	return all
+}
+
+// placeOf returns the list and the index of one of f.triggers.
+func (f function) placeOf(t trigger, i int) (list string, index int) {
+	if i < len(f.Triggers) {
+		return "triggers", i
+	}
+	if len(f.Triggers) > 0 {
+		i = slices.IndexFunc(f.Experimental, func(other trigger) bool { return reflect.DeepEqual(t, other) })
+	}
+	return "experimentalTriggers", i
 }
 
 // A trigger's numbers may be quoted.
@@ -99,7 +123,7 @@ func Parse(data []byte, project fs.FS) ([]Consumer, error) {
 	var out []Consumer
 	var problems []error
 	for i, pattern := range l.patterns {
-		triggers := c.Functions[pattern].Triggers
+		triggers := c.Functions[pattern].triggers()
 		if !slices.ContainsFunc(triggers, trigger.queue) {
 			continue
 		}
@@ -129,7 +153,8 @@ func Parse(data []byte, project fs.FS) ([]Consumer, error) {
 					err = fmt.Errorf("a function has one trigger of type %s; its group's name comes from its path", V2Beta)
 				}
 				if err != nil {
-					problem(err, "experimentalTriggers", j, key)
+					list, index := c.Functions[pattern].placeOf(t, j)
+					problem(err, list, index, key)
 					continue
 				}
 				out = append(out, consumer)
