@@ -152,7 +152,8 @@ func previewTopics(r *rig) {
 // Where the platform marks a preview, a worker needs a name for it, or its own cluster.
 func unnamedPreview(r *rig) {
 	id := r.publish(0)
-	for _, sign := range []string{"VERCEL_ENV=preview", "CONTEXT=deploy-preview", "CONTEXT=branch-deploy", "IS_PULL_REQUEST=true"} {
+	for _, sign := range []string{"VERCEL_ENV=preview", "CONTEXT=deploy-preview", "CONTEXT=branch-deploy", "IS_PULL_REQUEST=true",
+		"RAILWAY_ENVIRONMENT_NAME=shop-pr-12", "RAILWAY_ENVIRONMENT_NAME=pr-12", "HEROKU_PR_NUMBER=12"} {
 		worker := r.startWorker(settings{}, sign)
 		if code, err := worker.WaitExit(patience); code <= 0 || !strings.Contains(worker.Log(), "set TERCET_PREVIEW") {
 			r.Errorf("with %s: exit code %d, %v; want a failure that names TERCET_PREVIEW", sign, code, err)
@@ -165,7 +166,9 @@ func unnamedPreview(r *rig) {
 		r.Errorf("after the send: %+v, %v", topic, err)
 	}
 	r.startWorker(settings{}, "VERCEL_ENV=preview", "TERCET_OWN_CLUSTER=true")
-	r.expect(id, 1).succeed()
+	r.expect(id, 1) // which keeps its only slot
+	r.startWorker(settings{}, "RAILWAY_ENVIRONMENT_NAME=production", "HEROKU_PR_NUMBER=")
+	r.expect(r.publish(1), 1).succeed()
 }
 
 // A rejected token or name ends a worker, which says why.

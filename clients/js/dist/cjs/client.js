@@ -472,21 +472,29 @@ function isURL(url) {
 function token() {
     return process.env.TERCET_TOKEN?.trim() || "none";
 }
-/** The variables by which Vercel, Netlify and Render mark a preview. */
-const PLATFORM_SIGNS = { VERCEL_ENV: ["preview"], CONTEXT: ["deploy-preview", "branch-deploy"], IS_PULL_REQUEST: ["true"] };
+/** The variables by which Vercel, Netlify, Render, Railway and Heroku mark a preview. */
+const PLATFORM_SIGNS = {
+    VERCEL_ENV: /^preview$/,
+    CONTEXT: /^(deploy-preview|branch-deploy)$/,
+    IS_PULL_REQUEST: /^true$/,
+    RAILWAY_ENVIRONMENT_NAME: /(^|-)pr-\d+$/,
+    HEROKU_PR_NUMBER: /^\d+$/,
+};
 let unnamedIsSafe = false;
-/** Throws in a platform's preview. A pass is remembered, because each read of the environment would slow every send. */
+/** Throws in a platform's preview. A pass of the variables is remembered, because each read of them would slow every send. */
 function checkUnnamed() {
+    checkSign("Netlify's deploy context", globalThis.Netlify?.context?.deploy?.context, PLATFORM_SIGNS.CONTEXT);
     if (unnamedIsSafe)
         return;
-    for (const [name, values] of Object.entries(PLATFORM_SIGNS)) {
-        const value = process.env[name] ?? "";
-        if (values.includes(value) && process.env.TERCET_OWN_CLUSTER !== "true") {
-            const fix = "set TERCET_PREVIEW to a name for it, or TERCET_OWN_CLUSTER=true if production has another cluster";
-            throw new Error(`${name} is ${value}, and this preview would use production's topics: ${fix}`);
-        }
-    }
+    for (const [name, pattern] of Object.entries(PLATFORM_SIGNS))
+        checkSign(name, process.env[name], pattern);
     unnamedIsSafe = true;
+}
+function checkSign(name, value, pattern) {
+    if (value && pattern.test(value) && process.env.TERCET_OWN_CLUSTER !== "true") {
+        const fix = "set TERCET_PREVIEW to a name for it, or TERCET_OWN_CLUSTER=true if production has another cluster";
+        throw new Error(`${name} is ${value}, and this preview would use production's topics: ${fix}`);
+    }
 }
 /** Returns the start of a preview's topic names, as `tercet apply` derives it. */
 function previewPrefix() {

@@ -343,15 +343,18 @@ client = per_process(Client)
 
 @cache  # only a pass is cached
 def _check_unnamed() -> None:
-    """Refuse where Vercel, Netlify or Render marks a preview."""
+    """Refuse where Vercel, Netlify, Render, Railway or Heroku marks a preview."""
     signs = {
-        "VERCEL_ENV": ["preview"],
-        "CONTEXT": ["deploy-preview", "branch-deploy"],
-        "IS_PULL_REQUEST": ["true"],
+        "VERCEL_ENV": "preview",
+        "CONTEXT": "deploy-preview|branch-deploy",
+        "IS_PULL_REQUEST": "true",
+        "RAILWAY_ENVIRONMENT_NAME": r"(.*-)?pr-\d+",
+        "HEROKU_PR_NUMBER": r"\d+",
     }
-    for name, values in signs.items():
-        value = os.environ.get(name)
-        if value in values and os.environ.get("TERCET_OWN_CLUSTER") != "true":
+    own_cluster = os.environ.get("TERCET_OWN_CLUSTER") == "true"
+    for name, pattern in signs.items():
+        value = os.environ.get(name, "")
+        if re.fullmatch(pattern, value) and not own_cluster:
             raise ValueError(
                 f"{name} is {value}, and this preview would use production's topics: "
                 "set TERCET_PREVIEW to a name for it, "
