@@ -28,8 +28,8 @@ type exchange struct {
 	regional *regional
 	// hold is set for a publish that asks for its message to be leased to the publisher.
 	hold *hold
-	// undeclared is set if manifests declare groups of the topic, but not the request's.
-	undeclared bool
+	// guarded is the result of DeclaredGroups.Resolve for the request's group.
+	guarded bool
 }
 
 // fail writes an error response. A retryable error becomes outcome_unknown if another region may have stored the message.

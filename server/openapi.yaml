@@ -931,6 +931,7 @@ components:
       required: [group, state, deliveries]
       properties:
         group: {type: string}
+        aliases: {type: array, items: {type: string}, description: The names of the renamed consumers that have kept this group.}
         state: {type: string, enum: [delayed, ready, leased, waiting, parked, acknowledged, lost, finished, cancelled]}
         deliveries: {type: integer, description: 0 for an acknowledged message whose last lease is not known any more.}
         consumer: {type: string, description: "The current or last holder: a Valkey consumer's name, or tercet:http."}

@@ -112,6 +112,7 @@ paths:
         - {$ref: "#/components/parameters/maxConcurrency"}
         - {$ref: "#/components/parameters/worker"}
         - {$ref: "#/components/parameters/confirmsSuspects"}
+        - {$ref: "#/components/parameters/workerGroups"}
         - {$ref: "#/components/parameters/receiveDeployment"}
         - name: Vqs-Max-Messages
           in: header
@@ -346,7 +347,14 @@ components:
       description: >-
         The receiver's HOST/PID, for the console and message timelines: up to 100 ASCII letters, digits and `._-/`.
         Any other value is ignored. Without Vqs-Cursor-Fallback, a receive with this header gets 412 instead of creating
-        an undeclared group that would replay acknowledged messages on a topic whose groups a manifest declares.
+        an undeclared group that would replay acknowledged messages.
+    workerGroups:
+      name: Tercet-Worker-Groups
+      in: header
+      schema: {type: string}
+      description: >-
+        With Tercet-Worker: the worker's other groups of this topic and deployment that name no start, separated by commas.
+        A receive that creates its own undeclared group first creates up to 100 of those, unless they would replay acknowledged messages.
     confirmsSuspects:
       name: Tercet-Confirms-Suspects
       in: header

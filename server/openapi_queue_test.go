@@ -379,7 +379,7 @@ func TestOpenAPIQueueHeaders(t *testing.T) {
 				accepted = map[string]bool{fmt.Sprint(low - 1): false, fmt.Sprint(low): true, fmt.Sprint(high): true, fmt.Sprint(high + 1): false}
 			} else if most, ok := schema["maxLength"].(float64); ok {
 				accepted = map[string]bool{"": false, strings.Repeat("a", int(most)): true, strings.Repeat("a", int(most)+1): false}
-			} else if name == "Tercet-Worker" { // an invalid value is ignored
+			} else if name == "Tercet-Worker" || name == wire.HeaderWorkerGroups { // an invalid value is ignored
 				accepted = map[string]bool{"web-1/7": true, "": true, "a b": true, strings.Repeat("a", 300): true}
 			} else {
 				accepted["other"] = false

@@ -121,8 +121,7 @@ func (x *exchange) receive() *errs.Error {
 	receive := proto.Receive{
 		Topic: x.Topic, Group: x.Group, Max: int(d.max), Visibility: time.Duration(d.visibility) * time.Second,
 		MaxConcurrency: int(d.concurrency), Deployment: d.deployment, Latest: d.latest, By: x.clientName(),
-		// A worker that does not say where to start needs admitGroup to create an undeclared group.
-		Existing: x.undeclared && x.R.Header[workerHeader] != nil && x.R.Header[wire.HeaderCursorFallback] == nil,
+		Existing: x.needsAdmission(),
 	}
 	if d.wait > 0 {
 		x.Op, x.LongPoll = request.OpReceiveWait, true

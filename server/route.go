@@ -55,8 +55,13 @@ func (s *Server) listRoutes(o Options) []route {
 			options.Busy = append(options.Busy, extension.Busy)
 		}
 	}
+	options.Names = s.declared
 	for _, r := range admin.Routes(options) {
-		routes = append(routes, route{r.Method, r.Pattern, request.OpAdmin, r.Access, r.Needs, func(x *exchange) *errs.Error { return r.Serve(&x.Context) }})
+		serve := func(x *exchange) *errs.Error { return r.Serve(&x.Context) }
+		if strings.Contains(r.Pattern, "/{group}/") { // the group itself is read, created and deleted by its own name
+			serve = s.resolvingGroup(serve)
+		}
+		routes = append(routes, route{r.Method, r.Pattern, request.OpAdmin, r.Access, r.Needs, serve})
 	}
 	for _, extension := range o.Extensions {
 		for _, r := range extension.Routes {

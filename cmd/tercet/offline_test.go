@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"io"
 	"net/http"
@@ -55,6 +56,10 @@ func TestServerCommand(t *testing.T) {
 		}
 	}
 	mustInvoke(t, "send", "orders", "kept", "--server", url)
+	verifiesEachBackup(t, url)
+	if code, _, said := invoke("", "jobs", "retry", "bull:mail", "8", "--server", url); code != cli.ExitNotFound || !strings.Contains(said, `"retry"`) {
+		t.Errorf("jobs with unknown names: exit %d\n%s", code, said)
+	}
 	for _, verb := range []string{"verify", "dump"} {
 		if code, out, said := invoke("", "wal", verb, "--data", dir); code != cli.ExitUnavailable || out != "" || !strings.Contains(said, "stop its node first") {
 			t.Errorf("wal %s beside the node: exit %d\n%s%s", verb, code, out, said)
@@ -91,6 +96,19 @@ func TestServerCommand(t *testing.T) {
 }
 
 // mustInvoke runs a command that has to succeed.
+func verifiesEachBackup(t *testing.T, url string) {
+	dest := t.TempDir()
+	mustInvoke(t, "backup", "create", dest, "--allow-plaintext", "--server", url)
+	var listed struct{ ID string }
+	if err := json.Unmarshal([]byte(mustInvoke(t, "backup", "list", dest, "-o", "json")), &listed); err != nil {
+		t.Fatal(err)
+	}
+	mustInvoke(t, "backup", "verify", dest, "--id", listed.ID, "--id", listed.ID)
+	if code, out, said := invoke("", "backup", "verify", dest, "--id", "20200101T000000.000Z", "--id", listed.ID); code == 0 {
+		t.Errorf("a missing backup beside an intact one: exit 0\n%s%s", out, said)
+	}
+}
+
 func mustInvoke(t *testing.T, args ...string) string {
 	t.Helper()
 	code, out, stderr := invoke("", args...)

@@ -188,7 +188,7 @@ type Settle struct {
 	// is the redelivery delay.
 	Visibility time.Duration
 	Deployment string
-	// Reason, of a Release or Reject, is kept as the message's last error for the group (limits.ReasonBytesMax).
+	// Reason, of a Release, Reject or Interrupt, is kept as the message's last error for the group (limits.ReasonBytesMax).
 	Reason string
 	// Coalesced is used by AcknowledgeCoalesced. It is the number of messages, merged into this lease because they have the same
 	// concurrency key, that the consumer has handled too.

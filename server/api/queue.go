@@ -262,6 +262,8 @@ type ReceiveOptions struct {
 	Wait time.Duration
 	// Worker is the receiver's host and process, for the console.
 	Worker string
+	// WorkerGroups are that worker's other groups of the topic that name no start. They are created together with this one.
+	WorkerGroups []string
 	// ConfirmsSuspects promises to extend the lease of a suspect before its handler starts. Until then the lease counts for nothing.
 	ConfirmsSuspects bool
 	// Trace observes the receive's attempts. Unlike a trace in the context, it does not see the checks of a silent server.
@@ -290,6 +292,9 @@ func (o *ReceiveOptions) header() http.Header {
 	}
 	if o.Worker != "" {
 		h["Tercet-Worker"] = []string{o.Worker}
+	}
+	if len(o.WorkerGroups) > 0 {
+		h[wire.HeaderWorkerGroups] = []string{strings.Join(o.WorkerGroups, ",")}
 	}
 	if o.ConfirmsSuspects {
 		h[wire.HeaderConfirmsSuspects] = []string{"1"}

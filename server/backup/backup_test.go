@@ -165,6 +165,12 @@ func testStore(t *testing.T, s backup.Store) {
 		t.Fatalf("deleting the last backup of each cluster: %+v, %v", p, err)
 	}
 	listed(second, third)
+	fourth, _ := create(t, s, restored)
+	last = append(last, fourth.ID())
+	if p, err := backup.Prune(ctx, s, backup.PruneOptions{Delete: last}); err != nil || len(p.Spared) != 2 || len(p.Deleted) > 0 {
+		t.Fatalf("a request that is refused in part: %+v, %v", p, err)
+	}
+	listed(second, third, fourth)
 	if _, err := backup.Prune(ctx, s, backup.PruneOptions{Delete: last, Force: true}); err != nil {
 		t.Fatal(err)
 	}

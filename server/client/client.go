@@ -55,7 +55,9 @@ type Config struct {
 // Client is a connection to a cluster. It is safe for concurrent use.
 type Client struct {
 	// suspects lets all calls of Consume run one suspect at a time.
-	suspects   worker.Suspects
+	suspects worker.Suspects
+	// groups admits their new groups together.
+	groups     worker.Groups
 	api        *api.Client
 	batcher    *api.Batcher
 	durability api.Durability

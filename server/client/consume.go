@@ -72,8 +72,8 @@ type ConsumeOptions struct {
 	// this keeps its place in Concurrency, and can overlap its retry. If all do, Consume returns an error without
 	// waiting for them. The default is no limit.
 	Timeout time.Duration
-	// Start says where a new group begins: "beginning" or "end". The default is the oldest message, too. But on a topic whose
-	// groups a manifest declares, Consume then waits instead of creating a group that would run finished messages again.
+	// Start says where a new group begins: "beginning" or "end". The default is the oldest message, too. But unless a manifest
+	// declares the group, Consume then waits instead of creating one that would run finished messages again.
 	Start string
 }
 
@@ -92,7 +92,7 @@ func (c *Client) Consume(ctx context.Context, topic, group string, handler Handl
 	}
 	topic = c.topic(topic)
 	w := worker.Worker{
-		Client: c.api, Topic: topic, Group: group, Suspects: &c.suspects,
+		Client: c.api, Topic: topic, Group: group, Suspects: &c.suspects, Groups: &c.groups,
 		Latest: opts.Start == "end", Earliest: opts.Start == "beginning",
 		Concurrency:     cmp.Or(opts.Concurrency, 1),
 		Lease:           roundUp(cmp.Or(opts.Lease, limits.VisibilityDefault)),

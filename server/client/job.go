@@ -62,7 +62,7 @@ func (c *Client) Status(ctx context.Context, topic, id, group string) (Status, e
 	if err != nil && !refusedWith(err, errs.MessageNotFound, errs.TopicNotFound) {
 		return Status{}, convert(ctx, err)
 	}
-	if i := slices.IndexFunc(timeline.Groups, func(g wire.GroupTimeline) bool { return g.Group == group }); i >= 0 {
+	if i := slices.IndexFunc(timeline.Groups, func(g wire.GroupTimeline) bool { return g.Group == group || slices.Contains(g.Aliases, group) }); i >= 0 {
 		return statusOf(timeline.Groups[i]), nil
 	}
 	return statusOf(wire.GroupTimeline{State: timeline.State}), nil
@@ -74,7 +74,7 @@ type Found struct {
 	// Body is nil for a message above 1 MiB, and for one that was replaced.
 	Body        []byte
 	ContentType string
-	// Groups has the message's status in each group of its topic, by name.
+	// Groups has the message's status in each group of its topic, by name. A group that a renamed consumer has kept is there under each name.
 	Groups map[string]Status
 }
 
@@ -94,7 +94,9 @@ func (c *Client) Find(ctx context.Context, id string) (*Found, error) {
 	}
 	found := &Found{Topic: topic, Body: timeline.Body, ContentType: timeline.ContentType, Groups: map[string]Status{}}
 	for _, g := range timeline.Groups {
-		found.Groups[g.Group] = statusOf(g)
+		for _, name := range append(g.Aliases, g.Group) {
+			found.Groups[name] = statusOf(g)
+		}
 	}
 	return found, nil
 }

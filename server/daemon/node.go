@@ -286,7 +286,7 @@ func (n *Node) serveHTTP(listeners []net.Listener) error {
 	groups := declared.New(n.Raft, n.cells)
 	n.background(groups.Run)
 	n.large = newLargeMemory(n.Raft.MemoryBudget())
-	n.registry.MustRegister(scheduler, backup.Metric(n.Raft), n.large)
+	n.registry.MustRegister(scheduler, backup.Metric(n.Raft), n.large, groups)
 	n.openPorts = openport.New(n.Raft, n.cells.AskCells)
 	n.http, err = server.New(server.Options{
 		Backend: n.cells, Credentials: credentials.Shared{Store: n.credentials, AskCells: n.cells.AskCells},

@@ -83,7 +83,7 @@ func Diagnose(f *Facts) (findings []Finding) {
 		findings = append(findings, run(f, check{name: "deployments", run: checkDeployments})...)
 	}
 	findings = append(findings, run(f, check{name: "settings", run: checkSettings})...)
-	findings = slices.Concat(findings, diagnoseUnread(f), run(f, check{name: "jobs", run: checkJobs}), diagnoseValkey(f))
+	findings = slices.Concat(findings, diagnoseWaiting(f), diagnoseUnread(f), run(f, check{name: "jobs", run: checkJobs}), diagnoseValkey(f))
 	for _, s := range f.Schedules {
 		if s.State == wire.ScheduleFailing {
 			findings = append(findings, Finding{Check: "schedules", Status: failureIn(s.Topic), Topic: s.Topic,

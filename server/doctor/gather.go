@@ -39,6 +39,8 @@ type Facts struct {
 	Unread []Unread
 	// UnreadIncomplete is set if that search ended early.
 	UnreadIncomplete bool
+	// Waiting are the handlers whose groups are refused.
+	Waiting []WaitingHandler
 	// Subscriptions are all push subscriptions.
 	Subscriptions []wire.Subscription
 	// Deployments is empty at the gateway.
@@ -116,6 +118,7 @@ func Gather(ctx context.Context, c *api.Client, stuckAfter time.Duration) (*Fact
 	if f.GroupsErr == nil {
 		f.gatherUnread(ctx, c, stuckAfter)
 		f.gatherHung(ctx, c, stuckAfter)
+		f.gatherWaiting(ctx, c)
 	}
 	f.Subscriptions, f.SubscriptionsErr = c.Subscriptions(ctx)
 	f.gatherDeployments(ctx, c)

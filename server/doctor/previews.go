@@ -22,6 +22,7 @@ func (f *Facts) OmitPreviews() {
 		*groups = slices.DeleteFunc(*groups, func(g wire.Group) bool { return preview.Has(g.Topic) })
 	}
 	f.Unread = slices.DeleteFunc(f.Unread, func(u Unread) bool { return preview.Has(u.Topic) })
+	f.Waiting = slices.DeleteFunc(f.Waiting, func(h WaitingHandler) bool { return preview.Has(h.Topic) })
 	f.Subscriptions = slices.DeleteFunc(f.Subscriptions, func(s wire.Subscription) bool { return preview.Has(s.Topic) })
 	f.Schedules = slices.DeleteFunc(f.Schedules, func(s wire.Schedule) bool { return preview.Has(s.Topic) })
 	omitPreviewDeployments(&f.Deployments)

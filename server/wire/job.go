@@ -9,6 +9,9 @@ const (
 	HeaderRunAlone = "Tercet-Run-Alone"
 	// HeaderExpiredLeases counts a delivered message's leases that have run out since its handler last returned.
 	HeaderExpiredLeases = "Tercet-Expired-Leases"
+	// HeaderWorkerGroups lists a worker's other groups of the topic that name no start, separated by commas. A receive that
+	// creates its own group also creates those.
+	HeaderWorkerGroups = "Tercet-Worker-Groups"
 	// HeaderConfirmsSuspects is "1" on the receive of a worker that extends a suspect's lease before it starts the handler.
 	HeaderConfirmsSuspects = "Tercet-Confirms-Suspects"
 	// HeaderAttempt is on the deliveries of a redriven message. It counts those since the redrive, without handoffs.

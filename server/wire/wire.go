@@ -539,6 +539,8 @@ type GroupTimeline struct {
 	Group string `json:"group"`
 	// GroupPath is the percent-encoded name, if that is not UTF-8 and so does not survive in Group.
 	GroupPath string `json:"groupPath,omitempty"`
+	// Aliases are the names of the renamed consumers that have kept this group.
+	Aliases []string `json:"aliases,omitempty"`
 	// State is delayed, ready, leased, waiting, parked, acknowledged, cancelled, lost or finished (one of those three).
 	State      string `json:"state"`
 	Deliveries uint32 `json:"deliveries"`

@@ -7,10 +7,14 @@ import subprocess
 import time
 import unittest
 import uuid
+from contextlib import closing
 from types import SimpleNamespace
 
 from support import http, receive, start, until
 from tercet_queue import Topic
+from tercet_queue.client import client
+from tercet_queue.handler import handlers
+from tercet_queue.poll import Poller
 
 HEALTH_PORT = int(os.environ["FREE_PORT"])
 
@@ -202,6 +206,25 @@ class Lifecycle(WorkerCase):
         worker = self.start(concurrency=1)
         next(line for line in worker.stderr if "name: g, keepGroup: test" in line)
         self.assertEqual(other.send(1), self.call().id)
+
+    def test_one_workers_new_groups_are_created_together(self):
+        topic = Topic(uuid.uuid4().hex, int)
+        id = topic.send(1)
+        for group in "first", "late":
+            topic.handler(group)(lambda payload: None)
+            self.addCleanup(handlers.pop, (topic.name, group))
+        with closing(Poller(handlers[topic.name, "first"], print)) as poller:
+            self.assertEqual(len(poller.poll(client().nodes.in_use, 1, 0)), 1)
+        self.assertEqual(topic.status(id, "late").state, "ready")
+
+    def test_a_kept_group_has_its_new_name(self):
+        topic = self.topic()
+        id = topic.send(1)
+        declared = {"source": topic.name, "topic": topic.name, "groups": {"g": {}}}
+        body = {"declarations": [declared | {"aliases": {"renamed": "g"}}]}
+        http.post("/v1/declarations", json=body).raise_for_status()
+        until(lambda: topic.status(id, "renamed").state == "ready")
+        self.assertTrue(topic.cancel(id, "renamed"))
 
     def test_one_suspect_runs_at_a_time_among_all_types(self):
         first, second = self.topic(deliveries=2), self.topic(deliveries=2)

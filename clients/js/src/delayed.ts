@@ -12,7 +12,12 @@ import type { Found, Status } from "./status.js";
 
 const NOT_FOUND = ["message_not_found", "topic_not_found"];
 
-type GroupTimeline = Omit<Status, "state"> & { group: string; state: (typeof STATES)[number] };
+type GroupTimeline = Omit<Status, "state"> & { group: string; aliases?: string[]; state: (typeof STATES)[number] };
+
+/** A group also has the names of the renamed handlers that have kept it. */
+function namesOf({ group, aliases = [] }: GroupTimeline): string[] {
+  return [group, ...aliases];
+}
 
 function statusOf({ state, deliveries = 0, lastError, firstError }: GroupTimeline): Status {
   return { state: STATES.includes(state) ? state : "unknown", deliveries, ...(lastError && { lastError }), ...(firstError && { firstError }) };
@@ -24,7 +29,7 @@ export async function status(topic: string, messageId: string, group: string): P
   if (shared.capture) return shared.capture.status(topic, messageId, group);
   const timeline = await read(path);
   if (!timeline) return { state: "unknown", deliveries: 0 };
-  return statusOf(timeline.groups.find((g: GroupTimeline) => g.group === group) ?? timeline);
+  return statusOf(timeline.groups.find((g: GroupTimeline) => namesOf(g).includes(group)) ?? timeline);
 }
 
 /** Looks for a message in the topics that the token may receive from. A preview finds only its own messages. */
@@ -36,7 +41,7 @@ export async function findMessage(messageId: string): Promise<Found | undefined>
   return {
     topic: timeline.topic.slice(previewPrefix().length),
     payload: timeline.body === undefined ? undefined : payloadOf(Buffer.from(timeline.body, "base64"), timeline.contentType),
-    groups: Object.fromEntries(timeline.groups.map((g: GroupTimeline) => [g.group, statusOf(g)])),
+    groups: Object.fromEntries(timeline.groups.flatMap((g: GroupTimeline) => namesOf(g).map((name) => [name, statusOf(g)]))),
   };
 }
 

@@ -17,7 +17,15 @@ export type Metadata = {
 };
 export type Message = { receipt: string; body: Buffer; metadata: Metadata };
 export type Delivery = Message & { head: string; handoffs: number; expiredLeases: number; suspect: boolean };
-export type Group = { topic: string; name: string; leaseSeconds: number; deploymentId: string | undefined; start?: string | undefined };
+export type Group = {
+  topic: string;
+  name: string;
+  leaseSeconds: number;
+  deploymentId: string | undefined;
+  start?: string | undefined;
+  /** The worker's other groups that the cluster creates together with this one, separated by commas. */
+  beside?: string | undefined;
+};
 
 export const WAIT_SECONDS = CAN_HALF_CLOSE ? 10 : 2;
 const NEVER = "9999-12-31";
@@ -42,6 +50,7 @@ export function receive(group: Group, { count, waitSeconds, stop, onLeft }: Poll
   const headers = {
     Accept: BATCH_TYPE,
     "Tercet-Worker": (workerName ??= `${hostname().replace(/[^\w.-]/g, "-").slice(0, 80)}/${process.pid}`),
+    "Tercet-Worker-Groups": group.beside,
     "Tercet-Confirms-Suspects": 1,
     "Vqs-Max-Messages": Math.min(count, BATCH_MAX),
     "Vqs-Visibility-Timeout-Seconds": group.leaseSeconds,

@@ -103,7 +103,7 @@ export class Scheduler {
     this.receivesAhead = receivesAhead;
     this.sources = handlers.map((handler) => {
       const { concurrency = slots, visibilityTimeoutSeconds: leaseSeconds = 60, deploymentId, start } = handler.options;
-      const group = { topic: handler.topic, name: handler.group, leaseSeconds, deploymentId, start };
+      const group = { topic: handler.topic, name: handler.group, leaseSeconds, deploymentId, start, beside: groupsBeside(handler, handlers) };
       const limit = Math.floor(concurrency);
       const counts = { used: 0, waiting: 0, stuck: 0, receives: 0, polls: 0, ahead: 0, completions: new Completions() };
       return { handler, group, limit, ...counts, backlog: false, pause: undefined, offerAt: 0, quietUntil: 0 };
@@ -452,6 +452,12 @@ export class Scheduler {
     console.warn(`tercet: cannot receive from ${source.group.topic}, and keeps trying: ${error.message}`);
     source.quietUntil = performance.now() + 10_000;
   }
+}
+
+/** Otherwise one new group could acknowledge a message, and the next be refused for running that again. */
+function groupsBeside(own: Handler, handlers: readonly Handler[]): string | undefined {
+  const alike = handlers.filter(({ topic, options }) => topic === own.topic && options.deploymentId === own.options.deploymentId && !options.start);
+  return alike.map(({ group }) => group).filter((name) => name !== own.group && /^[\w-]+$/.test(name)).join() || undefined;
 }
 
 function newController(): AbortController {

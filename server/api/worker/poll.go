@@ -87,7 +87,7 @@ func (w *Worker) pollUntil(stop context.Context, n int, left func()) ([]*api.Del
 	})()
 	response, err := w.Client.Receive(ctx, w.Topic, w.Group, api.ReceiveOptions{
 		Max: n, Visibility: w.Lease, Wait: pollWait, Latest: w.Latest, Earliest: w.Earliest, Left: left,
-		Worker: processName(), ConfirmsSuspects: true,
+		Worker: processName(), WorkerGroups: w.Groups.beside(w), ConfirmsSuspects: true,
 		Trace: &httptrace.ClientTrace{
 			GetConn: func(string) {
 				if stop.Err() != nil {

@@ -41,7 +41,8 @@ type Worker struct {
 	Topic, Group string
 	// Latest makes a new group skip the stored messages, and Earliest run them even if another group has finished them.
 	Latest, Earliest bool
-	// Suspects is shared by the workers of one process.
+	// Suspects and Groups are shared by the workers of one process.
+	Groups      *Groups
 	Suspects    *Suspects
 	Concurrency int
 	Lease       time.Duration
@@ -95,6 +96,7 @@ type run struct {
 func (w *Worker) Run(ctx context.Context) error {
 	handlers, abort := context.WithCancel(context.WithoutCancel(ctx))
 	defer abort()
+	defer w.Groups.join(w)()
 	ctx, stop := context.WithCancelCause(ctx)
 	r := &run{Worker: w, stop: stop, busy: make(slots, w.Concurrency), leaseEnded: make(chan struct{}, 1)}
 	r.acks.w, r.acks.done = w, r.endLeases

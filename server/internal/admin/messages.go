@@ -61,7 +61,7 @@ func browseFilter(q url.Values) (f proto.MessageFilter, e *errs.Error) {
 
 // listMessages handles GET /v1/topics/{topic}/messages. It lists stored messages from an offset, optionally filtered by state, time,
 // header or text. Delayed messages have no offset yet, so they are paged with ?after=.
-func listMessages(x *request.Context) (any, *errs.Error) {
+func (o Options) listMessages(x *request.Context) (any, *errs.Error) {
 	q, limit, e := readPage(x)
 	if e != nil {
 		return nil, e
@@ -76,7 +76,7 @@ func listMessages(x *request.Context) (any, *errs.Error) {
 	}
 	s := scan{
 		x: x, text: []byte(q.Get("text")), limit: limit, bodies: q.Get("body") != "false", page: wire.Messages{Messages: []wire.BrowsedMessage{}},
-		browse: query.Browse{Topic: x.Topic, Group: q.Get("group"), From: from, Filter: filter},
+		browse: query.Browse{Topic: x.Topic, Group: o.groupOf(x.Topic, q.Get("group")), From: from, Filter: filter},
 	}
 	if len(s.text) > SearchTextMax {
 		return nil, errs.New(errs.BadRequest, "text must have at most %d bytes", SearchTextMax)

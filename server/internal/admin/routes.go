@@ -31,6 +31,8 @@ type Options struct {
 	Due []func(context.Context) (time.Duration, bool)
 	// PlanRedrive is that of a server.Extension, or nil.
 	PlanRedrive RedrivePlanner
+	// Names is nil at the gateway.
+	Names Names
 }
 
 // Route is one method of one path.
@@ -89,9 +91,9 @@ func Routes(o Options) []Route {
 		{"POST", "/v1/topics/{topic}/groups/{group}/messages/{messageId}/cancel", messageScopes, need.Leader, cancelJob},
 		{"POST", "/v1/topics/{topic}/groups/{group}/messages/{messageId}/retry", messageScopes, need.Leader, retryJob},
 
-		{"GET", "/v1/messages/{messageId}", auth.Receive | request.SomeTopics, need.Read, findMessage},
-		{"GET", "/v1/topics/{topic}/messages", auth.Receive, need.Read, listMessages},
-		{"GET", "/v1/topics/{topic}/messages/{messageId}", auth.Receive, need.Read, showTimeline},
+		{"GET", "/v1/messages/{messageId}", auth.Receive | request.SomeTopics, need.Read, o.withAliases(findMessage)},
+		{"GET", "/v1/topics/{topic}/messages", auth.Receive, need.Read, o.listMessages},
+		{"GET", "/v1/topics/{topic}/messages/{messageId}", auth.Receive, need.Read, o.withAliases(showTimeline)},
 		{"PATCH", "/v1/topics/{topic}/messages/{messageId}", messageScopes, need.Leader, moveDelayed},
 		{"DELETE", "/v1/topics/{topic}/messages/{messageId}", messageScopes, need.Leader, cancelDelayed},
 	}

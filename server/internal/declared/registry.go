@@ -2,9 +2,12 @@ package declared
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/raft/documents"
 	"tercet.dev/tercet/server/push"
@@ -22,6 +25,7 @@ type Registry struct {
 	node    *raft.Node
 	cluster Cluster
 	names   atomic.Pointer[names]
+	waiting waiting
 }
 
 // names maps a topic and a consumer's name for a declared group to that group.
@@ -48,11 +52,12 @@ func namesOf(all []wire.Declaration) names {
 	return out
 }
 
-func (n names) resolve(topic, name string) (group string, undeclared bool) {
+// resolve is Registry.Resolve. Below feature level 11, only a topic with declared groups is guarded.
+func (n names) resolve(topic, name string, level uint32) (group string, guarded bool) {
 	if group, ok := n[topic][name]; ok {
 		return group, false
 	}
-	return name, n[topic] != nil
+	return name, n[topic] != nil || level >= feature.Level11
 }
 
 // New returns a Registry that has the declarations in the node's own state. Run keeps it current.
@@ -84,20 +89,61 @@ func (r *Registry) reload() {
 }
 
 // Resolve implements server.DeclaredGroups.
-func (r *Registry) Resolve(topic, name string) (group string, undeclared bool) {
-	return r.names.Load().resolve(topic, name)
+func (r *Registry) Resolve(topic, name string) (group string, guarded bool) {
+	return r.names.Load().resolve(topic, name, r.node.FeatureLevel())
+}
+
+// Aliases implements server.DeclaredGroups.
+func (r *Registry) Aliases(topic, group string) (aliases []string) {
+	for name, kept := range (*r.names.Load())[topic] {
+		if kept == group && name != group {
+			aliases = append(aliases, name)
+		}
+	}
+	slices.Sort(aliases)
+	return aliases
 }
 
 // Admit implements server.DeclaredGroups.
-func (r *Registry) Admit(ctx context.Context, receive *proto.Receive) (string, error) {
+func (r *Registry) Admit(ctx context.Context, receive *proto.Receive, namesStart bool, others []string) (string, error) {
 	query := documents.Linearizable(ctx, r.cluster)
 	all, err := readAll(query) // this node may lag behind the apply that has named the group
 	if err != nil {
 		return "", err
 	}
-	group, undeclared := namesOf(all).resolve(receive.Topic, receive.Group)
-	if undeclared {
-		err = checkReplay(query, receive)
+	declared, level := namesOf(all), r.node.FeatureLevel()
+	group, guarded := declared.resolve(receive.Topic, receive.Group, level)
+	if !guarded {
+		return group, nil
 	}
-	return group, err
+	groups, err := listGroups(query, receive.Topic)
+	exists := func(name string) bool {
+		return slices.ContainsFunc(groups, func(g proto.GroupInfo) bool { return g.Name == name })
+	}
+	if err != nil || exists(group) {
+		return group, err
+	}
+	finisher, err := findFinisher(query, receive, groups)
+	switch {
+	case err != nil, finisher != "" && namesStart:
+		return group, err
+	case finisher != "":
+		r.waiting.note(receive.Topic, group, finisher)
+		return "", replayRefused(receive, finisher)
+	}
+	// Once this group has acknowledged a message, the others would be refused.
+	for _, name := range others {
+		if _, guarded := declared.resolve(receive.Topic, name, level); !guarded || exists(name) {
+			continue
+		}
+		create := proto.GroupSet{Topic: receive.Topic, Group: name, Create: true}
+		reply, err := r.cluster.Propose(ctx, raft.Proposal{Command: create.AppendTo(nil)})
+		if err != nil {
+			return "", err
+		}
+		if reply.Code != errs.OK {
+			return "", errs.Of(reply.Code)
+		}
+	}
+	return group, nil
 }

@@ -14,29 +14,25 @@ import (
 // searchQueriesMax bounds the search for a message that a group has acknowledged. Those are usually the topic's oldest.
 const searchQueriesMax = 64
 
-// checkReplay refuses a receive that would create a group, and get a message that another group has acknowledged.
-func checkReplay(query documents.Query, receive *proto.Receive) error {
-	groups, err := listGroups(query, receive.Topic)
-	if err != nil || slices.ContainsFunc(groups, func(g proto.GroupInfo) bool { return g.Name == receive.Group }) {
-		return err
-	}
+// findFinisher returns a group that has acknowledged a message which the receive would get in a new group, or "".
+func findFinisher(read documents.Query, receive *proto.Receive, groups []proto.GroupInfo) (string, error) {
 	for i := range groups {
 		if groups[i].Acknowledged == 0 {
 			continue
 		}
-		found, err := hasAcknowledged(query, receive, groups[i].Name)
-		if err != nil {
-			return err
-		}
-		if found {
-			_, prefix := preview.Of(receive.Topic)
-			return errs.New(errs.Precondition, "group %[2]s is not in the manifest, and would run the messages again that group %[3]s has finished. "+
-				"If it was renamed, change that group's entry to {topic: %[1]s, name: %[2]s, keepGroup: %[3]s}. "+
-				"If it is new, add {topic: %[1]s, name: %[2]s, start: end} under groups, or start: beginning to run them. Then run tercet apply",
-				strings.TrimPrefix(receive.Topic, prefix), receive.Group, groups[i].Name)
+		if found, err := hasAcknowledged(read, receive, groups[i].Name); found || err != nil {
+			return groups[i].Name, err
 		}
 	}
-	return nil
+	return "", nil
+}
+
+func replayRefused(receive *proto.Receive, finisher string) error {
+	_, prefix := preview.Of(receive.Topic)
+	return errs.New(errs.Precondition, "group %[2]s is not in the manifest, and would run the messages again that group %[3]s has finished. "+
+		"If it was renamed, write {topic: %[1]s, name: %[2]s, keepGroup: %[3]s} under groups, in place of any entry for that group, and run tercet apply. "+
+		"If it is new, give its handler a start, or add {topic: %[1]s, name: %[2]s, start: end} there; start: beginning runs them",
+		strings.TrimPrefix(receive.Topic, prefix), receive.Group, finisher)
 }
 
 func listGroups(read documents.Query, topic string) (groups []proto.GroupInfo, _ error) {

@@ -1407,6 +1407,7 @@ function receive(group, { count, waitSeconds, stop, onLeft }) {
     const headers = {
         Accept: BATCH_TYPE,
         "Tercet-Worker": (workerName ??= `${hostname().replace(/[^\w.-]/g, "-").slice(0, 80)}/${process.pid}`),
+        "Tercet-Worker-Groups": group.beside,
         "Tercet-Confirms-Suspects": 1,
         "Vqs-Max-Messages": Math.min(count, BATCH_MAX),
         "Vqs-Visibility-Timeout-Seconds": group.leaseSeconds,
@@ -1769,7 +1770,7 @@ class Scheduler {
         this.receivesAhead = receivesAhead;
         this.sources = handlers.map((handler) => {
             const { concurrency = slots, visibilityTimeoutSeconds: leaseSeconds = 60, deploymentId, start } = handler.options;
-            const group = { topic: handler.topic, name: handler.group, leaseSeconds, deploymentId, start };
+            const group = { topic: handler.topic, name: handler.group, leaseSeconds, deploymentId, start, beside: groupsBeside(handler, handlers) };
             const limit = Math.floor(concurrency);
             const counts = { used: 0, waiting: 0, stuck: 0, receives: 0, polls: 0, ahead: 0, completions: new Completions() };
             return { handler, group, limit, ...counts, backlog: false, pause: undefined, offerAt: 0, quietUntil: 0 };
@@ -2131,6 +2132,11 @@ class Scheduler {
         console.warn(`tercet: cannot receive from ${source.group.topic}, and keeps trying: ${error.message}`);
         source.quietUntil = performance.now() + 10_000;
     }
+}
+/** Otherwise one new group could acknowledge a message, and the next be refused for running that again. */
+function groupsBeside(own, handlers) {
+    const alike = handlers.filter(({ topic, options }) => topic === own.topic && options.deploymentId === own.options.deploymentId && !options.start);
+    return alike.map(({ group }) => group).filter((name) => name !== own.group && /^[\w-]+$/.test(name)).join() || undefined;
 }
 function newController() {
     const controller = new AbortController();
@@ -2519,6 +2525,10 @@ const STATES = ["delayed", "ready", "leased", "waiting", "parked", "acknowledged
 
 // Finds, cancels, retries and reschedules a message by its ID.
 const NOT_FOUND = ["message_not_found", "topic_not_found"];
+/** A group also has the names of the renamed handlers that have kept it. */
+function namesOf({ group, aliases = [] }) {
+    return [group, ...aliases];
+}
 function statusOf({ state, deliveries = 0, lastError, firstError }) {
     return { state: STATES.includes(state) ? state : "unknown", deliveries, ...(lastError && { lastError }), ...(firstError && { firstError }) };
 }
@@ -2530,7 +2540,7 @@ async function status(topic, messageId, group) {
     const timeline = await read(path);
     if (!timeline)
         return { state: "unknown", deliveries: 0 };
-    return statusOf(timeline.groups.find((g) => g.group === group) ?? timeline);
+    return statusOf(timeline.groups.find((g) => namesOf(g).includes(group)) ?? timeline);
 }
 /** Looks for a message in the topics that the token may receive from. A preview finds only its own messages. */
 async function findMessage(messageId) {
@@ -2543,7 +2553,7 @@ async function findMessage(messageId) {
     return {
         topic: timeline.topic.slice(previewPrefix().length),
         payload: timeline.body === undefined ? undefined : payloadOf(Buffer.from(timeline.body, "base64"), timeline.contentType),
-        groups: Object.fromEntries(timeline.groups.map((g) => [g.group, statusOf(g)])),
+        groups: Object.fromEntries(timeline.groups.flatMap((g) => namesOf(g).map((name) => [name, statusOf(g)]))),
     };
 }
 // The message may be wanted because it cannot be parsed, so that must not throw.

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { request } from "node:http";
 import { test } from "node:test";
-import { batchOf, call, declared, groupOf, inState, listen, proxy, range, setEnv, startProgram, startWorker, token, until, url } from "./support.js";
+import { batchOf, call, declared, groupOf, inState, listen, newTopic, proxy, range, setEnv, startProgram, startWorker, token, until, url } from "./support.js";
 
 /** Starts a proxy that passes on the end of a poll, and counts the long polls in flight and the other receives. */
 async function watchReceives(t, refuse = () => false) {
@@ -146,4 +146,16 @@ test("a handler whose group the manifest lacks waits, and the others run", async
   await until(() => warn.mock.calls.some((call) => call.arguments[0].includes("name: renamed, keepGroup: g")));
   await inState(orders, await orders.send(2), "acknowledged");
   assert.equal((await call("GET", `/v1/topics/${orders.name}/groups`)).groups.length, 1);
+});
+
+test("one worker's new groups all get the stored messages, and a kept group has its new name", async (t) => {
+  t.mock.method(console, "warn", () => {});
+  await watchReceives(t, (incoming) => incoming.url.endsWith("/consumer/late"));
+  const orders = newTopic();
+  const sent = await orders.send(1);
+  startWorker(t, ["g0", "late"].map((name) => orders.handler(name, () => {})));
+  await until(async () => (await orders.status(sent.messageId, "g0")).state === "acknowledged");
+  assert.equal((await orders.status(sent.messageId, "late")).state, "ready");
+  await call("POST", "/v1/declarations", { declarations: [{ source: orders.name, topic: orders.name, groups: { g0: {} }, aliases: { renamed: "g0" } }] });
+  await until(async () => (await orders.status(sent.messageId, "renamed")).state === "acknowledged");
 });

@@ -17,7 +17,7 @@ import httpx2
 from . import frames
 from .client import NODE_FAILURES, client, group_path
 from .flight import Events, Flight, Outcome, response_of
-from .handler import Handler
+from .handler import Handler, handlers
 from .message import Delivery
 from .nodes import Node
 from .suspects import SUSPECT_FROM
@@ -45,6 +45,8 @@ class Poller:
         if handler.start:
             fallback = "latest" if handler.start == "end" else "earliest"
             self.headers["Vqs-Cursor-Fallback"] = fallback
+        if beside := _groups_beside(handler):
+            self.headers["Tercet-Worker-Groups"] = ",".join(beside)
         self.on_late = on_late  # gets what a poll that was left still brings
         self.connection = _Connection()
         self.readers: list[threading.Thread] = []  # of those polls
@@ -128,6 +130,20 @@ class _Connection:
                 self.end()
         waiting = event.endswith("receive_response_headers.started")
         self.waiting_since = time.monotonic() if waiting else None
+
+
+def _groups_beside(own: Handler) -> list[str]:
+    """Return the groups that the cluster creates together with a handler's.
+
+    Otherwise one could acknowledge a message, and the next be refused for repeating it.
+    """
+    return [
+        h.group
+        for h in handlers.values()
+        if h is not own
+        and (h.topic, h.deployment, h.start) == (own.topic, own.deployment, None)
+        and re.fullmatch(r"[A-Za-z0-9_-]+", h.group)
+    ]
 
 
 def _what_arrived(outcome: Outcome | None) -> list[Delivery]:

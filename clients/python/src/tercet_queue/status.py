@@ -47,8 +47,15 @@ def parse_found(message: Any, prefix: str) -> Found | None:
     """Return None for a message whose topic lacks a preview's prefix."""
     if not message["topic"].startswith(prefix):
         return None
-    groups = {entry["group"]: _status_of(entry) for entry in message["groups"]}
+    groups = {
+        n: _status_of(entry) for entry in message["groups"] for n in _names(entry)
+    }
     return Found(message["topic"].removeprefix(prefix), _payload(message), groups)
+
+
+def _names(entry: Any) -> list[str]:
+    """A group also has the names of the renamed handlers that have kept it."""
+    return [entry["group"], *entry.get("aliases", ())]
 
 
 def _payload(message: Any) -> object:
@@ -71,7 +78,7 @@ def _status_of(entry: Any) -> Status:
 
 def parse_status(message: Any, group: str) -> Status:
     for entry in message["groups"]:
-        if entry["group"] == group:
+        if group in _names(entry):
             return _status_of(entry)
     if message["state"] in ("delayed", "replaced"):
         return Status(message["state"])

@@ -8,6 +8,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/clitest"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/doctor"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -54,7 +55,8 @@ func TestWorkerCreatesNoGroupThatReplays(t *testing.T) {
 	s := newSite(t)
 	s.must("send", "orders", "m")
 	s.works("first", api.ReceiveOptions{}, 1)
-	s.works("second", api.ReceiveOptions{}, 1) // no manifest has the topic
+	s.waits("second", "first") // although no manifest has the topic
+	s.works("second", api.ReceiveOptions{Earliest: true}, 1)
 	s.passes(workerManifest("first"))
 	s.waits("third", "first")
 	s.must("send", "orders", "m")
@@ -67,6 +69,43 @@ func TestWorkerCreatesNoGroupThatReplays(t *testing.T) {
 	s.request("POST", "/v1/topics/orders/purge", "")
 	s.must("send", "orders", "m")
 	s.works("third", api.ReceiveOptions{}, 1)
+}
+
+func TestOneWorkersNewGroupsAreAdmittedTogether(t *testing.T) {
+	for _, namesStart := range []bool{false, true} {
+		s := newSite(t)
+		s.must("send", "orders", "m")
+		s.works("a", api.ReceiveOptions{Earliest: namesStart, WorkerGroups: []string{"b", "not valid"}}, 1)
+		s.works("b", api.ReceiveOptions{}, 1)
+		s.works("c", api.ReceiveOptions{Earliest: true, WorkerGroups: []string{"renamed"}}, 1)
+		s.waits("renamed", "a")
+	}
+}
+
+func TestDoctorFailsWhileAHandlerWaits(t *testing.T) {
+	s := newSite(t)
+	waiting := func() (groups string) {
+		facts, err := doctor.Gather(t.Context(), s.client(), doctor.StuckAfter)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, f := range doctor.Diagnose(facts) {
+			if f.Check == "handlers" && f.Status == doctor.Failure {
+				groups += strings.Split(f.Message, `"`)[1]
+			}
+		}
+		return groups
+	}
+	s.must("send", "orders", "m")
+	s.works("a", api.ReceiveOptions{}, 1)
+	s.waits("b", "a")
+	if got := waiting(); got != "b" {
+		t.Errorf("these handlers wait: %q", got)
+	}
+	s.works("b", api.ReceiveOptions{Latest: true}, 0)
+	if got := waiting(); got != "" {
+		t.Errorf("these handlers still wait: %q", got)
+	}
 }
 
 func TestManifestRenamesAWorkersGroup(t *testing.T) {

@@ -67,7 +67,8 @@ func (a *app) work(ctx context.Context, cl *api.Client, topic string, o *receive
 	})()
 	cl.PreferLeader()
 	w := worker.Worker{
-		Client: cl, Topic: topic, Group: o.group, Latest: o.latest, Earliest: o.earliest, Suspects: new(worker.Suspects),
+		Client: cl, Topic: topic, Group: o.group, Latest: o.latest, Earliest: o.earliest,
+		Suspects: new(worker.Suspects), Groups: new(worker.Groups),
 		Concurrency: o.parallel, Lease: o.lease, ShutdownTimeout: o.shutdownTimeout,
 		Log:     slog.New(slog.NewTextHandler(a.Err, nil)),
 		Timeout: o.execTimeout, CancelTimeout: execPatience + worker.CancelTimeoutDefault,
