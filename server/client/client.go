@@ -55,9 +55,9 @@ type Config struct {
 // Client is a connection to a cluster. It is safe for concurrent use.
 type Client struct {
 	// suspects lets all calls of Consume run one suspect at a time.
-	suspects worker.Suspects
+	suspects *worker.Suspects
 	// groups admits their new groups together.
-	groups     worker.Groups
+	groups     *worker.Groups
 	api        *api.Client
 	batcher    *api.Batcher
 	durability api.Durability
@@ -81,7 +81,7 @@ func New(cfg Config) (*Client, error) {
 		return nil, fmt.Errorf("tercet: %w", err)
 	}
 	c.PreferLeader()
-	client := &Client{api: c}
+	client := &Client{api: c, suspects: new(worker.Suspects), groups: new(worker.Groups)}
 	if cfg.RequireAllZones {
 		client.durability = api.All
 	}

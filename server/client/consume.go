@@ -92,7 +92,7 @@ func (c *Client) Consume(ctx context.Context, topic, group string, handler Handl
 	}
 	topic = c.topic(topic)
 	w := worker.Worker{
-		Client: c.api, Topic: topic, Group: group, Suspects: &c.suspects, Groups: &c.groups,
+		Client: c.api, Topic: topic, Group: group, Suspects: c.suspects, Groups: c.groups,
 		Latest: opts.Start == "end", Earliest: opts.Start == "beginning",
 		Concurrency:     cmp.Or(opts.Concurrency, 1),
 		Lease:           roundUp(cmp.Or(opts.Lease, limits.VisibilityDefault)),

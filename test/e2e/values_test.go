@@ -26,6 +26,9 @@ func TestValues(t *testing.T) {
 	testenv.Integration(t)
 	url, port := harness.Start(t, harness.Options{Nodes: 1, Args: pushArgs}).Leader().URL(), harness.FreePorts(t, 1)
 	env := []string{"TERCET_URL=" + url, "TERCET_SERVER=" + url, "VALUES=" + sentValues, "TERCET_WEBHOOK_SECRET=" + pushSecret, fmt.Sprint("PORT=", port)}
+	for _, group := range []string{"js-typed", "js-plain", "py-typed", "py-plain", "g"} { // a later worker's would be refused
+		runCLI(t, 0, "group create values %s --server %s", group, url)
+	}
 	python := newPythonProject(t, map[string]string{"requirements.txt": "", "values.py": repositoryFile(t, "test/python/values.py")}).
 		with(env...).start("tercet init", "exec python values.py")
 	p := newProject(t, applicationDir(t, "values"), map[string]string{

@@ -67,6 +67,11 @@ type Source = {
 /** `kept` is set if it is not to be handed back, and `bufferedAt` if it was received ahead. */
 type Job = { source: Source; message: Delivery; lease: Lease; kept: boolean; bufferedAt: number };
 
+// All calls of `consume` and `runWorker` in a process are one worker, because a job that kills one kills them all.
+/** The jobs that have had expired leases, and may run. */
+const doubtful = new Set<Job>();
+const allSources = new Set<Source>();
+
 export type Health = { status: "ok" | "stopping"; running: number; stuck: number; connected: boolean; reason?: string };
 
 export class Scheduler {
@@ -85,8 +90,6 @@ export class Scheduler {
   private fullTimer: ReturnType<typeof setTimeout> | undefined;
   /** The jobs whose leases have not ended. */
   private readonly jobs = new Set<Job>();
-  /** Those of them that have had expired leases, and may run. */
-  private readonly doubtful = new Set<Job>();
   private readonly waiting: Job[] = [];
   /** The nodes whose certificates were refused. It is unset once any node has responded. */
   private untrusted: Set<string> | undefined = new Set();
@@ -103,7 +106,7 @@ export class Scheduler {
     this.receivesAhead = receivesAhead;
     this.sources = handlers.map((handler) => {
       const { concurrency = slots, visibilityTimeoutSeconds: leaseSeconds = 60, deploymentId, start } = handler.options;
-      const group = { topic: handler.topic, name: handler.group, leaseSeconds, deploymentId, start, beside: groupsBeside(handler, handlers) };
+      const group = { topic: handler.topic, name: handler.group, leaseSeconds, deploymentId, start };
       const limit = Math.floor(concurrency);
       const counts = { used: 0, waiting: 0, stuck: 0, receives: 0, polls: 0, ahead: 0, completions: new Completions() };
       return { handler, group, limit, ...counts, backlog: false, pause: undefined, offerAt: 0, quietUntil: 0 };
@@ -117,8 +120,12 @@ export class Scheduler {
     const stopped = new Promise((resolve) => this.stopping.signal.addEventListener("abort", resolve));
     const drained = new Promise<void>((resolve) => (this.onDrained = resolve));
     signal?.addEventListener("abort", stop);
+    this.sources.forEach((source) => allSources.add(source));
+    linkGroups();
     this.plan();
     await stopped;
+    this.sources.forEach((source) => allSources.delete(source));
+    linkGroups();
     signal?.removeEventListener("abort", stop);
 
     // Wait for the handlers, then cancel them, and at last hand back the messages of those that ignore it.
@@ -337,8 +344,8 @@ export class Scheduler {
       } else if (message.expiredLeases >= CULPRIT_FROM) {
         console.error(`tercet: message ${message.metadata.messageId} failed: ${CULPRIT_REASON}`);
         this.end(job, job.lease.release(backoffSeconds(message), CULPRIT_REASON, true));
-      } else if ([...this.doubtful].every((other) => mayRunTogether(message, other.message))) {
-        this.doubtful.add(job);
+      } else if ([...doubtful].every((other) => mayRunTogether(message, other.message))) {
+        doubtful.add(job);
         admitted.push(job);
       } else {
         this.end(job, job.lease.postpone(postponeSeconds(message)));
@@ -349,7 +356,7 @@ export class Scheduler {
 
   private forget(job: Job): void {
     this.jobs.delete(job);
-    this.doubtful.delete(job);
+    doubtful.delete(job);
   }
 
   private enqueue(job: Job): void {
@@ -454,10 +461,13 @@ export class Scheduler {
   }
 }
 
-/** Otherwise one new group could acknowledge a message, and the next be refused for running that again. */
-function groupsBeside(own: Handler, handlers: readonly Handler[]): string | undefined {
-  const alike = handlers.filter(({ topic, options }) => topic === own.topic && options.deploymentId === own.options.deploymentId && !options.start);
-  return alike.map(({ group }) => group).filter((name) => name !== own.group && /^[\w-]+$/.test(name)).join() || undefined;
+/** Tells each group of its topic's others. Otherwise one new group could acknowledge a message, and the next be refused for repeating it. */
+function linkGroups(): void {
+  const groups = [...allSources].map(({ group }) => group);
+  for (const own of groups) {
+    const alike = groups.filter(({ topic, deploymentId, start }) => topic === own.topic && deploymentId === own.deploymentId && !start);
+    own.beside = alike.map(({ name }) => name).filter((name) => name !== own.name && /^[\w-]+$/.test(name)).join() || undefined;
+  }
 }
 
 function newController(): AbortController {

@@ -1738,6 +1738,10 @@ const HAND_BACK_TICKS = 9;
 /** The offers that idle groups do not take use about this share of one slot's time. */
 const OFFERS_SHARE = 0.04;
 const OFFER_INTERVAL_MAX_MS = 5000;
+// All calls of `consume` and `runWorker` in a process are one worker, because a job that kills one kills them all.
+/** The jobs that have had expired leases, and may run. */
+const doubtful = new Set();
+const allSources = new Set();
 class Scheduler {
     health = { status: "ok", running: 0, stuck: 0, connected: false };
     slots;
@@ -1754,8 +1758,6 @@ class Scheduler {
     fullTimer;
     /** The jobs whose leases have not ended. */
     jobs = new Set();
-    /** Those of them that have had expired leases, and may run. */
-    doubtful = new Set();
     waiting = [];
     /** The nodes whose certificates were refused. It is unset once any node has responded. */
     untrusted = new Set();
@@ -1771,7 +1773,7 @@ class Scheduler {
         this.receivesAhead = receivesAhead;
         this.sources = handlers.map((handler) => {
             const { concurrency = slots, visibilityTimeoutSeconds: leaseSeconds = 60, deploymentId, start } = handler.options;
-            const group = { topic: handler.topic, name: handler.group, leaseSeconds, deploymentId, start, beside: groupsBeside(handler, handlers) };
+            const group = { topic: handler.topic, name: handler.group, leaseSeconds, deploymentId, start };
             const limit = Math.floor(concurrency);
             const counts = { used: 0, waiting: 0, stuck: 0, receives: 0, polls: 0, ahead: 0, completions: new Completions() };
             return { handler, group, limit, ...counts, backlog: false, pause: undefined, offerAt: 0, quietUntil: 0 };
@@ -1785,8 +1787,12 @@ class Scheduler {
         const stopped = new Promise((resolve) => this.stopping.signal.addEventListener("abort", resolve));
         const drained = new Promise((resolve) => (this.onDrained = resolve));
         signal?.addEventListener("abort", stop);
+        this.sources.forEach((source) => allSources.add(source));
+        linkGroups();
         this.plan();
         await stopped;
+        this.sources.forEach((source) => allSources.delete(source));
+        linkGroups();
         signal?.removeEventListener("abort", stop);
         // Wait for the handlers, then cancel them, and at last hand back the messages of those that ignore it.
         const reason = new Interruption();
@@ -2016,8 +2022,8 @@ class Scheduler {
                 console.error(`tercet: message ${message.metadata.messageId} failed: ${CULPRIT_REASON}`);
                 this.end(job, job.lease.release(backoffSeconds(message), CULPRIT_REASON, true));
             }
-            else if ([...this.doubtful].every((other) => mayRunTogether(message, other.message))) {
-                this.doubtful.add(job);
+            else if ([...doubtful].every((other) => mayRunTogether(message, other.message))) {
+                doubtful.add(job);
                 admitted.push(job);
             }
             else {
@@ -2028,7 +2034,7 @@ class Scheduler {
     }
     forget(job) {
         this.jobs.delete(job);
-        this.doubtful.delete(job);
+        doubtful.delete(job);
     }
     enqueue(job) {
         job.source.waiting++;
@@ -2134,10 +2140,13 @@ class Scheduler {
         source.quietUntil = performance.now() + 10_000;
     }
 }
-/** Otherwise one new group could acknowledge a message, and the next be refused for running that again. */
-function groupsBeside(own, handlers) {
-    const alike = handlers.filter(({ topic, options }) => topic === own.topic && options.deploymentId === own.options.deploymentId && !options.start);
-    return alike.map(({ group }) => group).filter((name) => name !== own.group && /^[\w-]+$/.test(name)).join() || undefined;
+/** Tells each group of its topic's others. Otherwise one new group could acknowledge a message, and the next be refused for repeating it. */
+function linkGroups() {
+    const groups = [...allSources].map(({ group }) => group);
+    for (const own of groups) {
+        const alike = groups.filter(({ topic, deploymentId, start }) => topic === own.topic && deploymentId === own.deploymentId && !start);
+        own.beside = alike.map(({ name }) => name).filter((name) => name !== own.name && /^[\w-]+$/.test(name)).join() || undefined;
+    }
 }
 function newController() {
     const controller = new AbortController();
