@@ -84,12 +84,15 @@ func TestProductionChecklist(t *testing.T) {
 	scraper.Do(t.Context(), "GET", "/metrics/topics?match=*", nil, nil)
 	os.Remove(founding)
 	must("user set default off")
-	connection = append(connection, "--token-file", write("root", must("token create root --scope admin,publish,receive")))
+	root := write("root", must("token create root --scope admin,publish,receive"))
+	connection = append(connection, "--token-file", root)
 	fails("tokens")
 	monitor := write("monitor", must("token create monitor --scope monitor"))
-	if out := fails("", "--token-file", monitor); !slices.Contains(checksWith(out, finding.Unchecked), "tokens") {
+	connection[len(connection)-1] = monitor
+	if out := fails(""); !slices.Contains(checksWith(out, finding.Unchecked), "tokens") {
 		t.Errorf("a token that cannot list the tokens does not say so: %s", out)
 	}
+	connection[len(connection)-1] = root
 	must("token create shop --scope publish,receive")
 	if out := fails(""); strings.Contains(out, "not checked") {
 		t.Errorf("the admin token cannot read an item: %s", out)

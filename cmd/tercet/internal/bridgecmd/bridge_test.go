@@ -143,12 +143,12 @@ func TestBridgeSides(t *testing.T) {
 		}
 	}
 	for want, args := range map[string][]string{
-		"--upstream-side":                         {"--upstream-side", "both"},
+		"--upstream-side":                         {"--from", "a:1", "--upstream-side", "both"},
 		"the address already contains a password": {"--from", "redis://:x@a:1", "--from-password-file", secret},
-		"--to-password-file":                      {"--to-password-file", secret + "s"},
+		"--to-password-file":                      {"--from", "a:1", "--to-password-file", secret + "s"},
 		"--cert, --key":                           {"--from", "rediss://a:1", "--cert", secret, "--key", secret},
 	} {
-		code, _, stderr := invoke("", append([]string{"bridge", "--from", "a:1", "--stream", "s"}, args...)...)
+		code, _, stderr := invoke("", append([]string{"bridge", "--stream", "s"}, args...)...)
 		if code != cli.ExitUsage || !strings.Contains(stderr, want) {
 			t.Errorf("%q: exit %d, %q, want %q", args, code, stderr, want)
 		}

@@ -118,7 +118,7 @@ func TestManifestFiles(t *testing.T) {
 	}{
 		{clitest.UTF16(triggers), "", 1},
 		{changed(`"topic"`, `"retry": 5, "topic"`), `unknown key "retry"`, 1},
-		{changed("experimentalTriggers", "triggers"), "functions.api/mail.ts.triggers[0]", 0},
+		{changed("experimentalTriggers", "queueTriggers"), "functions.api/mail.ts.queueTriggers[0]", 0},
 		{changed("queue/", "queues/"), `type "queues/v2beta"`, 0},
 		{`{}`, "has no queue trigger", 0},
 		{changed(`"mail"`, "\"m\xe4il\""), "UTF-8", 0},
