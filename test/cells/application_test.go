@@ -99,5 +99,5 @@ func TestPlanCountsInAnotherCellAndProceedsWithoutIt(t *testing.T) {
 	out, err = root.run(manifest+"new", "apply -f - --prune")
 	equal(t, "refused to prune", err != nil, true)
 	contains(t, out, "the plan is incomplete")
-	contains(t, root.cli(manifest+"new", "apply -f -"), "the plan is incomplete")
+	contains(t, root.cli(manifest+"new", "apply -f - --prune --force"), "the plan is incomplete")
 }
