@@ -118,3 +118,15 @@ func TestDeliveriesUntilDeadLetter(t *testing.T) {
 	want(t, "an offer at level 10", l.settle(offer, ds...).Code, errs.BadRequest)
 	want(t, "an interruption at level 10", l.settle(interrupt, ds...).Code, errs.BadRequest)
 }
+
+// A suspect that waits for its turn returns every few seconds, and would otherwise use up a low rate.
+func TestPostponedSuspectLeavesTheRateToOthers(t *testing.T) {
+	l := openBacklog(t, feature.Level11, Options{}, withRates(proto.GroupSettings{}, "1/m", 1, "", 0))
+	l.send(proto.HeaderKey, "")
+	ds, _ := l.take(1)
+	l.settle(proto.Settle{Op: proto.Offer}, ds...)
+	l.settle(proto.Settle{Op: proto.HandOff, Visibility: 10 * time.Second}, ds...)
+	l.send(proto.HeaderKey, "")
+	ds, _ = l.take(1)
+	want(t, "deliveries", len(ds), 1)
+}

@@ -176,6 +176,9 @@ func (l *Leases) TakeBack(off uint64, m *life.Message, at int64) {
 
 // HandOff ends a lease without counting a failure. The message is deliverable from the given time.
 func (l *Leases) HandOff(off uint64, m *life.Message, at int64) {
+	if m.Offered() {
+		l.g.Rates.Refund() // a waiting suspect returns every few seconds
+	}
 	l.g.Unacked.Apply(off, m, m.HandOff(at))
 }
 
