@@ -96,6 +96,10 @@ func (e *Engine) NextDue(topic, group string) (cluster int64, ok bool) {
 // garbage to be compacted otherwise.
 func (e *Engine) SetDiskPressure(on bool) { e.shard.Store.Pressure.Store(on) }
 
+// SetDiskReserve tells the engine the free space below which the node refuses publishes. Copies of dead letters leave
+// half of it alone.
+func (e *Engine) SetDiskReserve(bytes int64) { e.shard.Store.Reserve.Store(bytes) }
+
 // LimitReads sets whether the engine reads payloads from disk one small piece at a time, and runs one compaction at a time, so that
 // the log's syncs do not queue behind them.
 func (e *Engine) LimitReads(on bool) { e.shard.Store.Reads.SetNarrow(on) }

@@ -161,6 +161,8 @@ func TestDeadLetterCopyWaitsForItsPayload(t *testing.T) {
 			Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: settings.On, ParkedRetention: 24 * time.Hour}})
 		x.apply(&proto.Receive{Topic: "t", Group: "g", Max: 20, Visibility: time.Second})
 		x.pass(2 * time.Second)
+		x.apply(&proto.Tick{})
+		x.pass(90 * time.Minute)
 	}
 	flipIn(t, fs, firstGeneration, "pack-", atText("body-07"))
 	twinFS := twin.e.shard.Store.Config.FS

@@ -118,7 +118,7 @@ func (e *Engine) Configuration() (encoded []byte, index uint64) {
 func (e *Engine) NeedsCheckpoint() bool {
 	st := e.shard.Store
 	return st.LogBytes.Load() >= st.Config.CheckpointLogBytes || st.DirtyBytes.Load() >= st.Config.CheckpointDirtyBytes ||
-		e.shard.Keyspace.Buffered.Load() >= st.Config.CheckpointRowBytes || st.CheckpointExceeds(12) || st.CopiesDue()
+		e.shard.Keyspace.Buffered.Load() >= st.Config.CheckpointRowBytes || st.CheckpointExceeds(12)
 }
 
 // Metrics returns Pebble's metrics, or nil after Close.

@@ -269,7 +269,7 @@ func TestLostChunkStopsTheEngine(t *testing.T) {
 // TestCopiesAreFoundByID: dead letters that outlive their messages are found by ID through the index rows, whether they were copied
 // before the level rose or after, and copies and index rows go together.
 func TestCopiesAreFoundByID(t *testing.T) {
-	const many = (checkpoint.EarlyWords + 2) << topic.WordShift
+	const many = (checkpoint.WordsPerLock + 2) << topic.WordShift
 	l := openBacklog(t, feature.Level2, Options{residentSlots: -1, RecentBytes: -1}, proto.GroupSettings{MaxDeliveries: 1, Park: settings.On, ParkedRetention: time.Hour})
 	old, _ := l.fail(5, time.Minute, 0)
 	l.restart()

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/feature"
-	"tercet.dev/tercet/engine/internal/checkpoint"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
@@ -246,29 +245,6 @@ func TestMassExpiryIsSpreadOverEntries(t *testing.T) {
 		parked += n
 	})
 	want(t, "in the end", l.fates(), "60000 parked []")
-
-	// A checkpoint that began before them lists them in words of 64, while it blocks Apply.
-	batch := l.e.shard.Store.DB.NewBatch()
-	defer func() { _ = batch.Close() }()
-	if work, err := checkpoint.GatherCopies(l.e.shard.Groups, batch); err != nil || len(work.Missing) != 60_000/64+1 {
-		t.Errorf("%d items to copy: %v", len(work.Missing), err)
-	}
-}
-
-func TestCheckpointsKeepUpWithParking(t *testing.T) {
-	l := openBacklog(t, feature.Max, Options{scanLimit: 10_000}, proto.GroupSettings{})
-	copied, clockWaited := 0, false
-	expireTogether(l, 60_000, 1000, func() {
-		l.do(&proto.Tick{})
-		parked := l.backlogGroup().Unacked.DeadLetters()
-		want(t, fmt.Sprint("a checkpoint is due for ", parked-copied), l.e.NeedsCheckpoint(), parked-copied > 10_000)
-		if l.e.NeedsCheckpoint() {
-			clockWaited = clockWaited || l.e.shard.Groups.Parking.JumpLimit() == 0
-			l.checkpoint()
-			copied = parked
-		}
-	})
-	want(t, "the virtual clock has waited", clockWaited, true)
 }
 
 func BenchmarkMillionExpireTogether(b *testing.B) {

@@ -373,7 +373,7 @@ func TestStreamParkSettings(t *testing.T) {
 	}
 }
 
-// TestKeptCopies: checkpoints copy what is parked for longer than it lives, once, and drop a copy however its message or the last group that has
+// TestKeptCopies: checkpoints copy a dead letter once its message has expired, and drop a copy however its message or the last group that has
 // parked it goes. Those that stay cost the next checkpoint nothing.
 func TestKeptCopies(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
@@ -395,15 +395,15 @@ func TestKeptCopies(t *testing.T) {
 			want(t, what, rowCount(t, l.e, store.RowKept), most)
 		}
 		l.pass(time.Minute)
-		copies("parked", n)
+		copies("parked", 0)
 		l.pass(2 * time.Hour)
 		copies("expired", n)
 		copies("expired", n)
 		allocated := testing.AllocsPerRun(10, func() {
 			batch := l.e.shard.Store.DB.NewBatch()
 			defer func() { _ = batch.Close() }()
-			if work, err := checkpoint.GatherCopies(l.e.shard.Groups, batch); err != nil || len(work.Missing) > 0 {
-				t.Fatal(len(work.Missing), err)
+			if _, err := checkpoint.GatherCopies(l.e.shard.Groups, batch); err != nil {
+				t.Fatal(err)
 			}
 		})
 		if allocated > 10 {

@@ -47,11 +47,11 @@ func checkpointLocked(sh *shard.Shard) (proto.Meta, error) {
 func write(sh *shard.Shard) error {
 	sh.Store.AwaitCompactions()
 	sh.Groups.Large.FoldOverdue(&sh.Store.Mu, "")
-	h, err := copyEarly(sh.Groups, sh.Delays)
+	h, err := copyDue(sh.Groups, sh.Delays)
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(h.holdPacks(sh.Topics), sh.Uploads.HoldParts(h.messages)); err != nil {
+	if err := cmp.Or(h.holdPacks(sh.Topics), h.holdParts(sh.Uploads)); err != nil {
 		return err
 	}
 	batch := sh.Store.DB.NewBatch()
@@ -74,7 +74,7 @@ func write(sh *shard.Shard) error {
 		err = EncodeDirty(sh, batch)
 	}
 	removed := sh.Topics.TakeRemoved()
-	logBytes, dirt, uncopied := sh.Store.LogBytes.Load(), sh.Store.DirtyBytes.Load(), sh.Store.Uncopied.Load()
+	logBytes, dirt := sh.Store.LogBytes.Load(), sh.Store.DirtyBytes.Load()
 	sh.Store.Mu.Unlock()
 
 	if err != nil {
@@ -82,9 +82,6 @@ func write(sh *shard.Shard) error {
 	}
 	if err := sh.Keyspace.Frozen.WriteTo(batch); err != nil {
 		return fmt.Errorf("engine: writing the keyspace: %w", err)
-	}
-	if err := copyWords(sh.Groups, copies.Missing, copies.indexed, h); err != nil {
-		return err
 	}
 	// Idempotency keys are written first, so that a durable checkpoint implies that they are durable.
 	releaseKeys, err := sh.Dedup.SaveKeys(s.Stamp.Cluster)
@@ -139,7 +136,6 @@ func write(sh *shard.Shard) error {
 	packs.Finish()
 	sh.Store.LogBytes.Add(-logBytes)
 	sh.Store.DirtyBytes.Add(-dirt)
-	sh.Store.Uncopied.Add(-uncopied)
 	if err := sh.Delays.Compact(); err != nil {
 		return fmt.Errorf("engine: compacting delayed messages: %w", err)
 	}

@@ -1,9 +1,9 @@
 package checkpoint
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
-	"math/bits"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -21,9 +21,10 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// Dead letters may outlive their block. Each checkpoint copies every dead letter that is retained past its message's expiry into its own
-// row, so that the block can be deleted on time. A message is dead-lettered before it expires, so the copy is always written no later than
-// the block is deleted. Copies are local to a node: reading from the block or from the copy gives the same result.
+// A dead letter may outlive its message's retention. The checkpoint that would delete its block therefore copies it
+// into a row of its own. A copy takes space until the pack of the original is gone too, so a checkpoint copies only what
+// the disk has room for, and holds the blocks of the others for the next. Copies are local to a node: reading from the
+// block or from the copy gives the same result.
 
 // copyWord is one word of a topic's bitmap of the offsets that have dead-letter copies.
 type copyWord struct {
@@ -40,10 +41,8 @@ type keptItem struct {
 	base uint64
 }
 
-// CopyWork lists the dead-letter copies that a checkpoint must create, delete or index.
+// CopyWork lists the dead-letter copies that a checkpoint must delete or index.
 type CopyWork struct {
-	// Missing lists the dead letters that have no copy.
-	Missing []copyWord
 	// obsolete lists the dead-letter copies that are no longer needed as of the checkpoint.
 	obsolete []copyWord
 	// indexed is true from feature level 3, where each dead-letter copy has a row that finds it by message ID. migrated lists the topics
@@ -91,59 +90,55 @@ func wordsToCheck(gs *group.Set) (words []copyWord, err error) {
 	return words, nil
 }
 
-// missingCopies describes the messages that need a dead-letter copy and have none.
-func missingCopies(gs *group.Set, words []copyWord) ([]keptItem, error) {
-	n := 0
-	for _, w := range words {
-		n += bits.OnesCount64(w.topic.MissingCopies(w.word, w.mask))
-	}
-	items := make([]keptItem, 0, n)
-	for _, w := range words {
-		if gs.Topics.ByInc[w.topic.Inc] != w.topic {
-			continue
-		}
-		var b *block.Block
-		for off := range topic.OffsetsIn(w.word, w.topic.MissingCopies(w.word, w.mask)) {
-			var i uint32
-			var err error
-			if b, i, err = gs.Topics.BlockAt(w.topic, b, off); err != nil {
-				return nil, err
-			}
-			items = append(items, keptItem{topic: w.topic, dep: b.Dep(i), d: gs.DeliveryAt(w.topic, nil, b, i), base: b.Base})
-		}
-	}
-	return items, nil
+// A dueWord has dead letters without a copy, whose messages may have expired.
+type dueWord struct {
+	topic *topic.Topic
+	word  uint64
+	due   int64
 }
 
-// EarlyWords is how many ranges of 64 offsets copyWords checks for missing dead-letter copies each time it takes the lock that blocks
-// Apply.
-const EarlyWords = 64
+// dueWords returns those of all topics, earliest first, so that whole packs become free. wordsToCheck must have run.
+func dueWords(ts *topic.Set, now int64) (words []dueWord) {
+	for _, t := range ts.ByInc {
+		for word, due := range t.DueWords(now) {
+			words = append(words, dueWord{t, word, due})
+		}
+	}
+	slices.SortFunc(words, func(a, b dueWord) int {
+		return cmp.Or(cmp.Compare(a.due, b.due), cmp.Compare(a.topic.Inc, b.topic.Inc), cmp.Compare(a.word, b.word))
+	})
+	return words
+}
 
-// copyEarly makes the dead-letter copies that are needed now, and returns what the checkpoint may reclaim.
-func copyEarly(gs *group.Set, delays *delay.Set) (*Horizon, error) {
+// WordsPerLock is how many ranges of 64 offsets eachDue examines each time it takes the lock that blocks Apply. A
+// settings change or a shared expiry can make millions of dead letters.
+const WordsPerLock = 64
+
+// eachDue passes the dead letters whose messages have expired by the horizon to write, a few thousand at a time and
+// without Mu, as far as they fit. It holds the blocks of the others.
+func eachDue(gs *group.Set, h *Horizon, fits func(size uint64) bool, write func([]keptItem) error) (err error) {
 	gs.Store.Mu.Lock()
-	h := NewHorizon(gs.Store)
-	if gs.Parking.Active() {
-		h.holdDelayed(delays.DelayNext, gs.Store.Swept)
-	}
-	words, err := wordsToCheck(gs)
-	indexed := gs.Store.Level >= feature.Level3
+	words := dueWords(gs.Topics, h.expired())
 	gs.Store.Mu.Unlock()
-	if err != nil {
-		return nil, err
-	}
-	return h, copyWords(gs, words, indexed, h)
-}
-
-// copyWords makes the copies that some words lack. It makes a few thousand at a time, because a settings
-// change or a shared expiry can dead-letter millions.
-func copyWords(gs *group.Set, words []copyWord, indexed bool, h *Horizon) error {
-	for words := range slices.Chunk(words, EarlyWords) {
+	var items []keptItem
+	for words := range slices.Chunk(words, WordsPerLock) {
+		items = items[:0]
 		gs.Store.Mu.Lock()
-		missing, err := missingCopies(gs, words)
+		for _, w := range words {
+			if err != nil || gs.Topics.ByInc[w.topic.Inc] != w.topic {
+				continue
+			}
+			err = gs.Topics.EachDue(w.topic, w.word, h.expired(), func(b *block.Block, i uint32) {
+				if fits(b.SizeOf(i)) {
+					items = append(items, keptItem{w.topic, b.Dep(i), gs.DeliveryAt(w.topic, nil, b, i), b.Base})
+				} else {
+					h.hold(blockID{w.topic.Inc, b.Base}, b.ID(gs.Store.Config.Shard, i))
+				}
+			})
+		}
 		gs.Store.Mu.Unlock()
 		if err == nil {
-			err = writeCopies(gs.Topics, missing, indexed, h)
+			err = write(items)
 		}
 		if err != nil {
 			return err
@@ -152,7 +147,49 @@ func copyWords(gs *group.Set, words []copyWord, indexed bool, h *Horizon) error 
 	return nil
 }
 
-// GatherCopies finds the dead-letter copies that are missing or obsolete as of the checkpoint. Mu is held.
+// copyBudget is what one checkpoint may still copy.
+type copyBudget struct {
+	bytes    uint64
+	messages int
+}
+
+// newCopyBudget leaves half of the disk's reserve alone, and most of the rest to Pebble's compactions and to publishes.
+// With many more messages a checkpoint would take so long that Apply might have to wait for it.
+func newCopyBudget(st *store.Store) copyBudget {
+	free, untouched := store.FreeBytes(st.Config.FS, st.Config.Dir), uint64(st.Reserve.Load()/2)
+	return copyBudget{(free - min(free, untouched)) / 4, st.Config.ScanLimit}
+}
+
+func (b *copyBudget) take(size uint64) bool {
+	size = proto.RecordSize(size) + copyOverhead
+	if b.messages == 0 || size > b.bytes {
+		return false
+	}
+	b.messages, b.bytes = b.messages-1, b.bytes-size
+	return true
+}
+
+// copyOverhead is about what the two rows of a copy take besides its record.
+const copyOverhead = 96
+
+// copyDue copies the dead letters whose messages have expired, and returns what the checkpoint may reclaim.
+func copyDue(gs *group.Set, delays *delay.Set) (*Horizon, error) {
+	gs.Store.Mu.Lock()
+	h := NewHorizon(gs.Store)
+	if gs.Parking.Active() {
+		h.holdDelayed(delays.DelayNext, gs.Store.Swept)
+	}
+	_, err := wordsToCheck(gs)
+	indexed := gs.Store.Level >= feature.Level3
+	gs.Store.Mu.Unlock()
+	if err != nil {
+		return nil, err
+	}
+	budget := newCopyBudget(gs.Store)
+	return h, eachDue(gs, h, budget.take, func(items []keptItem) error { return writeCopies(gs.Topics, items, indexed, h) })
+}
+
+// GatherCopies finds the dead-letter copies that are obsolete as of the checkpoint. Mu is held.
 func GatherCopies(gs *group.Set, batch lsm.Batch) (work CopyWork, err error) {
 	work.indexed = gs.Store.Level >= feature.Level3
 	words, err := wordsToCheck(gs)
@@ -160,9 +197,6 @@ func GatherCopies(gs *group.Set, batch lsm.Batch) (work CopyWork, err error) {
 		return work, err
 	}
 	for _, w := range words {
-		if w.topic.MissingCopies(w.word, w.mask) != 0 {
-			work.Missing = append(work.Missing, w)
-		}
 		w.mask = gs.Topics.ReleaseCopies(w.topic, w.word, w.mask)
 		if w.mask != 0 {
 			work.obsolete = append(work.obsolete, w)
@@ -201,7 +235,7 @@ func loadItems(ts *topic.Set, items []keptItem, h *Horizon) (loaded []keptItem, 
 			ds[i] = items[i].d
 			proto.SourceOf(&ds[i]).Keep = true
 		}
-		if !h.blocks[items[0].block()] {
+		if !h.unreadable[items[0].block()] {
 			// A record is not found if the payload came from a node that has copied and dropped it.
 			err := ts.LoadAll(ds)
 			waits := errors.Is(err, integrity.ErrUnavailable) || errs.CodeOf(err) == errs.MessageNotFound
@@ -211,10 +245,11 @@ func loadItems(ts *topic.Set, items []keptItem, h *Horizon) (loaded []keptItem, 
 		}
 		for i, k := range items[:n] {
 			k.d = ds[i]
-			if k.d.Body != nil || !h.blocks[k.block()] && fetchCopy(ts.Store.Config.Peers, &k.d) {
+			if k.d.Body != nil || !h.unreadable[k.block()] && fetchCopy(ts.Store.Config.Peers, &k.d) {
 				loaded = append(loaded, k)
 			} else {
-				h.hold(&k)
+				h.hold(k.block(), k.d.ID)
+				h.unreadable[k.block()] = true
 			}
 		}
 		items = items[n:]

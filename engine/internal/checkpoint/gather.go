@@ -145,23 +145,23 @@ func (g *gathering) run() error {
 	return g.settleUnreadable()
 }
 
-// keepDeadLetters finds the dead letters that the sender could not copy, so that their records count
-// as live, and takes over this node's copies of them.
+// keepDeadLetters finds the dead letters that the sender has not copied, so that their records count
+// as live. If the sender cannot read one, this node's copy may be the last, so it takes those over.
 func (g *gathering) keepDeadLetters() error {
-	words, err := wordsToCheck(g.v.Groups)
-	if err != nil {
+	if _, err := wordsToCheck(g.v.Groups); err != nil {
 		return err
 	}
-	missing, err := missingCopies(g.v.Groups, words)
-	for i := 0; i < len(missing) && err == nil; i++ {
-		k := &missing[i]
-		proto.SourceOf(&k.d).Keep = true
-		if slices.ContainsFunc(g.donors, func(d *donor) bool { return d.loadDeadLetter(&k.d) }) {
-			k.put(g.v.Store, g.batch, g.v.Store.Level >= feature.Level3)
-			err = commitCopies(g.batch, false)
+	return eachDue(g.v.Groups, g.horizon, func(uint64) bool { return true }, func(items []keptItem) (err error) {
+		for i := 0; i < len(items) && err == nil; i++ {
+			k := &items[i]
+			proto.SourceOf(&k.d).Keep = true
+			if slices.ContainsFunc(g.donors, func(d *donor) bool { return d.loadDeadLetter(&k.d) }) {
+				k.put(g.v.Store, g.batch, g.v.Store.Level >= feature.Level3)
+				err = commitCopies(g.batch, false)
+			}
 		}
-	}
-	return err
+		return err
+	})
 }
 
 // loadTopic loads a topic's window, and finds its dead letters that have no copy.

@@ -102,7 +102,7 @@ func Sweep(sh *shard.Shard, batch lsm.Batch, s *store.State, h *Horizon, removed
 	if err := dropDelayed(sh.Delays, batch, &gone, s); err != nil {
 		return nil, 0, err
 	}
-	if err := sh.Delays.SweepExpired(batch, upto); err != nil {
+	if err := sh.Delays.SweepExpired(batch, upto, h.delayed); err != nil {
 		return nil, 0, err
 	}
 	if err := sweepLarge(sh.Uploads, batch, upto); err != nil {

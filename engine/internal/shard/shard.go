@@ -79,7 +79,6 @@ func (sh *Shard) resetMemory() {
 	sh.Store.State = store.State{}
 	sh.Store.LogBytes.Store(0)
 	sh.Store.DirtyBytes.Store(0)
-	sh.Store.Uncopied.Store(0)
 	sh.Store.ResetSpill()
 	sh.Topics.Reset()
 	sh.Groups.Reset()

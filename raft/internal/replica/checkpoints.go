@@ -78,6 +78,9 @@ func (c *reclaimer) due(r *Replica, applied uint64) bool {
 	}
 	c.looked = time.Now()
 	r.Engine.SetDiskPressure(r.lowDisk())
+	if space, err := r.cfg.WAL.Space(); err == nil {
+		r.Engine.SetDiskReserve(space.Reserve)
+	}
 	if r.Engine.NeedsReclaim(r.Clock.Now().Cluster) {
 		c.waiting, c.index = true, applied
 		r.cfg.Tick()

@@ -347,7 +347,7 @@ func (s *ParkingSchedule) read() bool {
 }
 
 // JumpLimit returns the time up to which the virtual clock can move in one step without giving ParkExpiring more than
-// one entry's share of work, or outrunning the checkpoints that copy the dead letters.
+// one entry's share of work.
 func (s *ParkingSchedule) JumpLimit() int64 {
 	var all []dueSegment
 	for _, g := range s.groups {
@@ -359,9 +359,5 @@ func (s *ParkingSchedule) JumpLimit() int64 {
 			all = append(all, dueSegment{seg, g})
 		}
 	}
-	start := earlyStart(sortDue(all))
-	if start != order.Never && s.gs.Store.CopiesDue() {
-		return 0
-	}
-	return start
+	return earlyStart(sortDue(all))
 }

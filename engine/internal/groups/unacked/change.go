@@ -155,9 +155,6 @@ func (s *Set) free(c *Chunk, off uint64, m *life.Message) {
 
 // retain has checkpoints keep a copy of the message at off.
 func (s *Set) retain(off uint64) {
-	if st := s.pager.store; st.Applying {
-		st.Uncopied.Add(1)
-	}
 	s.retained.Add(off>>topic.WordShift, topic.OffsetBit(off))
 	s.group.Topic.RecheckCopies(off>>topic.WordShift, topic.OffsetBit(off))
 }

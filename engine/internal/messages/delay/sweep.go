@@ -126,8 +126,9 @@ func runsAt(c *store.Cursor, kind byte, index uint64, key []byte) ([]block.RefRu
 	return runs, nil
 }
 
-// SweepExpired deletes expired delayed messages and their index rows.
-func (dq *Set) SweepExpired(batch lsm.Batch, upto int64) (err error) {
+// SweepExpired deletes expired delayed messages and their index rows. It leaves those of the held entries to the next
+// sweep.
+func (dq *Set) SweepExpired(batch lsm.Batch, upto int64, held map[topic.DelayedEntry]bool) (err error) {
 	replaced := dq.Store.Cursor(dq.Store.Key(store.RowReplaced), dq.Store.KeyEnd(store.RowReplaced))
 	defer replaced.Close(&err)
 	anyReplaced := replaced.First()
@@ -136,6 +137,10 @@ func (dq *Set) SweepExpired(batch lsm.Batch, upto int64) (err error) {
 	anyExtended := extensions.First()
 	_, err = dq.Store.SweepExpiries(batch, store.RowStagedExpiry, upto, func(inc, index uint64) {
 		x := topic.DelayedEntry{Topic: inc, Index: index}
+		if held[x] {
+			dq.Store.Put(batch, nil, store.RowStagedExpiry, uint64(upto)+1, inc, index)
+			return
+		}
 		if anyExtended {
 			if until := dq.ExtendedUntil(&extensions, x); until > upto {
 				return

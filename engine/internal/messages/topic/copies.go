@@ -79,20 +79,65 @@ func (t *Topic) ReviewCopies(retained func(word uint64) uint64) {
 			}
 		}
 	}
-	for word, mask := range t.uncopied {
-		t.recheck.Add(word, mask)
-	}
-	t.uncopied = nil
 	for _, word := range order.SortedKeys(t.recheck) {
-		if missing := t.MissingCopies(word, retained(word)); missing != 0 {
+		missing := t.withoutRemoved(word, retained(word)&^t.Copied[word])
+		if missing&^t.uncopied[word] != 0 || missing == 0 {
+			delete(t.copyDue, word)
+		}
+		t.uncopied.Remove(word, ^missing)
+		if missing != 0 {
 			t.uncopied.Add(word, missing)
 		}
 	}
 }
 
-// MissingCopies returns those of a word's retained dead letters that need a copy and have none.
-func (t *Topic) MissingCopies(word, retained uint64) uint64 {
-	return t.withoutRemoved(word, retained&^t.Copied[word])
+// AwaitsCopy reports whether the message at off is a dead letter that only its block has.
+func (t *Topic) AwaitsCopy(off uint64) bool { return t.uncopied.Has(off) }
+
+// DueWords yields the words that may have a dead letter without a copy whose message has expired by now, each with a
+// lower bound on that expiry.
+func (t *Topic) DueWords(now int64) iter.Seq2[uint64, int64] {
+	return func(yield func(uint64, int64) bool) {
+		for word := range t.uncopied {
+			if due := t.copyDue[word]; due <= now && !yield(word, due) {
+				return
+			}
+		}
+	}
+}
+
+// EachDue visits the dead letters of a word that have no copy and whose messages have expired by now.
+func (ts *Set) EachDue(t *Topic, word uint64, now int64, visit func(b *block.Block, i uint32)) (err error) {
+	missing, due := t.withoutRemoved(word, t.uncopied[word]), int64(order.Never)
+	t.uncopied.Remove(word, ^missing)
+	var b *block.Block
+	for off := range OffsetsIn(word, missing) {
+		var i uint32
+		if b, i, err = ts.BlockAt(t, b, off); err != nil {
+			return err
+		}
+		due, t.sampled, t.sampledBytes = min(due, b.Expiry(i)), t.sampled+1, t.sampledBytes+b.SizeOf(i)
+		if b.Expiry(i) <= now {
+			visit(b, i)
+		}
+	}
+	if missing == 0 {
+		delete(t.copyDue, word)
+		return nil
+	}
+	if t.copyDue == nil {
+		t.copyDue = make(map[uint64]int64)
+	}
+	t.copyDue[word] = due
+	return nil
+}
+
+// DeadLetterSize estimates the size of one of the topic's dead letters. It differs between nodes.
+func (t *Topic) DeadLetterSize() uint64 {
+	if t.sampled > 0 {
+		return t.sampledBytes / t.sampled
+	}
+	return t.Bytes() / max(t.published, 1)
 }
 
 func (t *Topic) withoutRemoved(word, mask uint64) uint64 {

@@ -198,6 +198,10 @@ type deadLetterCopies struct {
 	// uncopied holds the dead letters that needed a copy when a checkpoint last looked, and have none.
 	// Their records count as live after they have expired.
 	uncopied OffsetSet
+	// copyDue has, for a word of uncopied, a time before which none of its messages expires.
+	copyDue map[uint64]int64
+	// sampledBytes is the size of the sampled dead letters, which checkpoints have looked at since the node started.
+	sampled, sampledBytes uint64
 	// copiesFrom is the value of Topic.First when a checkpoint last deleted the dead-letter copies of trimmed messages.
 	copiesFrom uint64
 	// Unindexed maps IDs to offsets for dead-letter copies without an index row. That is every copy below feature level 3, and none after

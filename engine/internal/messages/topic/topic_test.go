@@ -99,7 +99,10 @@ func TestOnlyRetainedDeadLettersKeepACopy(t *testing.T) {
 	l.Topics.NoteCopy(l.Topic, 2, 77)
 	deleteAt(l, 3)
 	const retained = 0b1011
-	l.Want("missing", l.Topic.MissingCopies(0, retained), 0b0001)
+	l.Topic.ReviewCopies(func(uint64) uint64 { return retained })
+	for off := range uint64(4) {
+		l.Want("awaits a copy", l.Topic.AwaitsCopy(off), off == 0)
+	}
 	l.Want("obsolete", l.Topics.ReleaseCopies(l.Topic, 0, retained), 0b0100)
 	l.Want("kept uploads", len(l.Topics.KeptUploads), 0)
 }

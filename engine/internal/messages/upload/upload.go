@@ -215,16 +215,20 @@ func ParseLargeRow(row []byte) (l NewLarge, index uint64, err error) {
 	return l, index, r.Err()
 }
 
-// HoldParts keeps the running checkpoint from deleting the parts of these messages. They are dead
-// letters whose records, which name their uploads, cannot be read.
-func (us *Set) HoldParts(messages map[proto.MessageID]bool) error {
+// HoldParts keeps the running checkpoint from deleting the parts of the messages that uncopied reports, unless it is
+// nil. They are dead letters, and only a copy names its upload.
+func (us *Set) HoldParts(uncopied func(topic uint64, id proto.MessageID) (bool, error)) error {
 	us.held = make(map[uint64]bool)
-	if len(messages) == 0 {
+	if uncopied == nil {
 		return nil
 	}
 	return us.Store.Scan(store.RowLarge, func(key, row []byte) error {
 		l, _, err := ParseLargeRow(row)
-		if upload, _ := store.KeyPart(key, 0); messages[l.ID] {
+		if err != nil {
+			return err
+		}
+		hold, err := uncopied(l.Topic, l.ID)
+		if upload, _ := store.KeyPart(key, 0); hold {
 			us.held[upload] = true
 		}
 		return err

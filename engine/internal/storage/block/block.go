@@ -3,6 +3,7 @@ package block
 import (
 	"encoding/binary"
 	"sort"
+	"time"
 
 	"tercet.dev/tercet/engine/internal/storage/pack"
 	"tercet.dev/tercet/engine/internal/storage/store"
@@ -397,14 +398,20 @@ func (b *Block) SearchID(id proto.StreamID) uint32 {
 
 // AddLive adds the stored bytes of a block's messages to the expiry histogram l, except for those marked in dead, which may be nil.
 func (b *Block) AddLive(l *pack.Lifetimes, now int64, dead []bool) {
-	l.Add(now, b.LastExpiry, b.At.Overhead())
+	add := func(expiry int64, bytes uint64) {
+		if expiry <= now { // a dead letter that waits for room for its copy
+			expiry = now + time.Minute.Milliseconds()
+		}
+		l.Add(now, expiry, bytes)
+	}
+	add(b.LastExpiry, b.At.Overhead())
 	if b.Uniform && dead == nil {
-		l.Add(now, b.LastExpiry, b.Bytes)
+		add(b.LastExpiry, b.Bytes)
 		return
 	}
 	for i := range b.Count {
 		if dead == nil || !dead[i] {
-			l.Add(now, b.Expiry(i), min(proto.RecordSize(b.SizeOf(i)), b.Bytes))
+			add(b.Expiry(i), min(proto.RecordSize(b.SizeOf(i)), b.Bytes))
 		}
 	}
 }

@@ -24,7 +24,3 @@ func (st *Store) CheckpointExceeds(nth int64) bool {
 	}
 	return s.Limit != 0 && size > max((s.Room()-s.Backlog)/nth, 64<<20/nth)
 }
-
-// CopiesDue reports whether a checkpoint should copy the new dead letters now. With many more it would take so long that Apply
-// might have to wait for it.
-func (st *Store) CopiesDue() bool { return st.Uncopied.Load() > int64(st.Config.ScanLimit) }

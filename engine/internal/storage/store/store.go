@@ -113,7 +113,7 @@ type Store struct {
 
 	LogBytes   atomic.Int64 // bytes of log applied since the last checkpoint
 	DirtyBytes atomic.Int64 // estimated size of the next checkpoint's batch
-	Uncopied   atomic.Int64 // estimated number of dead letters that the next checkpoint has to copy
+	Reserve    atomic.Int64 // free bytes below which the node refuses publishes
 
 	Failed  atomic.Pointer[Failure]
 	failure chan struct{} // closed when Failed is set
