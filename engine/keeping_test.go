@@ -314,3 +314,53 @@ func BenchmarkAbandonedGroup(b *testing.B) {
 		}
 	}
 }
+
+func TestDisksLimitUndeliveredDeadLetters(t *testing.T) {
+	for level, fates := range map[uint32]string{feature.Level10: "8 parked [expired=2]", feature.Level11: "10 parked []"} {
+		l := openBacklog(t, level, Options{}, proto.GroupSettings{})
+		l.e.shard.Groups.UndeliveredMax = 10_000
+		l.do(copiesOf(10, proto.NewMessage{RetentionDefault: true, Body: make([]byte, 1000)}))
+		l.elapse(2 * oneDay)
+		want(t, "a worker that was stopped", l.fates(), fates)
+	}
+}
+
+func TestUndeliveredDeadLettersShareACount(t *testing.T) {
+	l := openBacklog(t, feature.Level11, Options{}, proto.GroupSettings{})
+	l.e.shard.Groups.SharedUndeliveredMax, l.e.shard.Groups.SharedUndeliveredCountMax = 1, 300
+	l.do(copiesOf(1000, proto.NewMessage{RetentionDefault: true, Body: make([]byte, 100)}))
+	l.elapse(2 * oneDay)
+	for l.e.MayShed(1 << 40) {
+		want(t, "progress", l.do(&proto.Shed{Room: 1 << 40}).Count > 0, true)
+	}
+	want(t, "kept", l.info().Parked, 300)
+	l.e.ReviewDeadLetters(2 * l.info().ParkedUndeliveredBytes)
+	want(t, "share of the room", l.info().ParkedUndeliveredPercent, 50)
+}
+
+func TestDeadLettersCountInTheSizeOfTheirTopic(t *testing.T) {
+	const n, size = 100, 10_000
+	l := openBacklog(t, feature.Max, Options{}, proto.GroupSettings{})
+	l.do(&proto.GroupSet{Topic: "t", Group: "h", Create: true})
+	l.do(copiesOf(n, proto.NewMessage{RetentionDefault: true, Body: make([]byte, size)}))
+	l.take(n / 2)
+	check := func(when string, bytes uint64) {
+		t.Helper()
+		a, err := l.e.Query(proto.Query{Kind: proto.QueryTopic, Topic: "t"})
+		want(t, when, err, nil)
+		sizes, err := l.e.StoredBytes(a.Topics, l.now.Cluster)
+		if err != nil || sizes[0] < bytes || sizes[0] > bytes+bytes/20 {
+			t.Errorf("%s: %d bytes, want %d: %v", when, sizes[0], bytes, err)
+		}
+	}
+	check("live", n*size)
+	l.elapse(2 * oneDay)
+	check("expired", n*size)
+	l.restart()
+	check("copied", n*size)
+	want(t, "crowded by all", len(l.e.ReviewDeadLetters(n*size*3/4)), 0)
+	want(t, "crowded by the delivered", l.e.ReviewDeadLetters(n * size / 4)["t"].Group, "g")
+	l.elapse(8 * oneDay)
+	l.checkpoint()
+	check("gone", 0)
+}

@@ -40,6 +40,21 @@ func (e *Engine) MayShed(room uint64) bool {
 	return e.shard.Groups.MayShed(room)
 }
 
+// ReviewDeadLetters takes note of the space that the disks have left, and returns the topics, by name, whose delivered dead
+// letters take more.
+func (e *Engine) ReviewDeadLetters(room uint64) map[string]proto.Crowding {
+	e.shard.Store.DBMu.RLock()
+	defer e.shard.Store.DBMu.RUnlock()
+	err := e.Err()
+	if err != nil {
+		return nil
+	}
+	defer e.shard.Store.RecoverCorruption(&err) // it stops the engine
+	e.shard.Store.Mu.RLock()
+	defer e.shard.Store.Mu.RUnlock()
+	return group.ReviewSpace(e.shard.Groups, room)
+}
+
 // MayCleanUp reports whether a change to one of a topic's groups could continue in later log entries.
 func (e *Engine) MayCleanUp(topic []byte) bool {
 	e.shard.Store.Mu.RLock()

@@ -7,6 +7,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/commands/keys"
 	"tercet.dev/tercet/engine/internal/commands/queue"
+	"tercet.dev/tercet/engine/internal/groups/group"
 	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/storage/store"
@@ -79,8 +80,8 @@ func (e *Engine) Consumers(topic string, now int64) map[string][]proto.ConsumerS
 	return queue.Consumers(e.shard.Groups, topic, now)
 }
 
-// StoredBytes returns the approximate size of the visible and delayed messages of each topic, at
-// cluster time now. topics may come from another replica.
+// StoredBytes returns the approximate size of each topic's visible and delayed messages and dead
+// letters, at cluster time now. topics may come from another replica.
 //
 // Sizes come from block headers and are cached with the counts of each chunk. Messages that are
 // delayed, not applied here yet, or beyond what one call reads count with the topic's average size,
@@ -114,6 +115,11 @@ func (e *Engine) StoredBytes(topics []proto.TopicInfo, now int64) ([]uint64, err
 			bytes = uint64(float64(bytes) * float64(visible) / float64(messages))
 		}
 		sizes[i] = bytes + uint64(float64(visible-min(messages, visible)+t.Delayed)*average)
+		withLock(e.shard.Store.Mu.RLocker(), func() {
+			if own := e.shard.Topics.ByInc[t.Incarnation]; own != nil {
+				sizes[i] += group.OutlivedBytes(own, t.First)
+			}
+		})
 	}
 	return sizes, nil
 }

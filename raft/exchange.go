@@ -103,36 +103,6 @@ func (n *Node) ownStatus(theirs uint64) directory.Status {
 		Install: n.replica.Installing(), CatchUps: n.replica.CatchUps()}
 }
 
-// space returns the free bytes of the data directory, and the disk reserve: the free space below which publishes are refused.
-func (n *Node) space() (free, reserve int64) {
-	s, err := n.wal.Space()
-	if err != nil {
-		n.logEvery("space", "cannot read the free space", "error", err)
-		return 0, 0
-	}
-	return s.Free, max(s.Reserve, n.cfg.DiskReserve)
-}
-
-// diskStatusAgeMax is the age after which a node's reported free space is ignored.
-const diskStatusAgeMax = 10 * time.Second
-
-// noteDisk records whether the free space of a node that stores publishes has dropped to its disk reserve, so that publishes must be refused.
-func (n *Node) noteDisk() {
-	now := n.now()
-	var full *directory.FullDisk
-	for _, id := range n.replica.Storing() {
-		c, at := n.directory.Get(id)
-		if now.Sub(at) > diskStatusAgeMax || !c.DiskFull() {
-			continue
-		}
-		if full == nil || c.DiskExhausted() {
-			full = &directory.FullDisk{Node: datadir.NameOf(id), Exhausted: c.DiskExhausted()}
-		}
-		n.logEvery("disk", "a disk has reached its reserve: publishes are refused", "node", id, "free", c.Free, "reserve", c.Reserve)
-	}
-	n.directory.FullDisk.Store(full)
-}
-
 // saveEvery is how often members.json is written if the other nodes' details have changed.
 const saveEvery = 250 * time.Millisecond
 

@@ -328,7 +328,7 @@ func TestFrozenDiskOfTheLeader(t *testing.T) {
 	l.check(c, c.node(lead))
 }
 
-// A disk below its reserve, on any node of the in-sync set: publishes are refused with nothing stored, while
+// Two disks below their reserves: publishes are refused with nothing stored, while
 // acknowledgements and reads go on; when there is room again, so do publishes.
 func TestDiskReserve(t *testing.T) {
 	seed := testSeed(t)
@@ -340,7 +340,14 @@ func TestDiskReserve(t *testing.T) {
 	via := c.node(lead)
 	must(t, via, Proposal{Command: publishCommand("a", "x")})
 	must(t, via, Proposal{Command: callOf("rpush list a b c").AppendTo(nil)})
-	m.logs[full].SetCapacity(4 << 20)
+	resize := func(capacity int64) {
+		for _, name := range founders {
+			if name != lead {
+				m.logs[name].SetCapacity(capacity)
+			}
+		}
+	}
+	resize(4 << 20)
 	var refusal *errs.Error
 	c.eventually("publishes to be refused", func() bool {
 		_, err := via.Propose(testContext(t), Proposal{Command: publishCommand("b", "y")})
@@ -361,13 +368,13 @@ func TestDiskReserve(t *testing.T) {
 	}
 	// The disk is exhausted, so a worker may move a job and not record anything about it.
 	fetch := &proto.Exec{Ops: []proto.ExecOp{{Command: callOf("lmove active list left left")}, {Command: callOf("hset job state active")}}}
-	m.logs[full].SetCapacity(1 << 20)
+	resize(1 << 20)
 	c.eventually("a growing fetch to be refused", func() bool {
 		_, err := via.Propose(testContext(t), Proposal{Command: fetch.AppendTo(nil)})
 		return errs.CodeOf(err) == errs.DiskFull
 	})
 	must(t, via, Proposal{Command: callOf("rpoplpush active list").AppendTo(nil)})
-	m.logs[full].SetCapacity(7 << 20)
+	resize(7 << 20)
 	c.eventually("a growing fetch to be accepted below the reserve", func() bool {
 		_, err := via.Propose(testContext(t), Proposal{Command: fetch.AppendTo(nil)})
 		return err == nil
@@ -377,7 +384,7 @@ func TestDiskReserve(t *testing.T) {
 	if _, err := via.Query(testContext(t), proto.Query{Kind: proto.QueryTopic, Topic: "a"}); err != nil {
 		t.Fatal(err)
 	}
-	m.logs[full].SetCapacity(0)
+	resize(0)
 	c.eventually("publishes to be taken again", func() bool {
 		_, err := via.Propose(testContext(t), Proposal{Command: publishCommand("b", "z")})
 		return err == nil

@@ -15,12 +15,10 @@ const (
 	shedTimeout = 5 * time.Second
 	// shortageMin is how long space must be short before dead letters give way. Another program may fill a disk for a moment.
 	shortageMin = 30 * time.Second
-	// Dead letters may take this fraction of the reserve even on a full disk. So few have not filled it, and would free nothing.
-	reserveShare = 16
 )
 
-// shed has the leader remove dead letters that were never delivered, while they exceed their shared limit or the space that the
-// fullest disk has had above its reserve throughout shortageMin. Every node watches the disks, so a new leader need not wait.
+// shed has the leader remove dead letters that were never delivered, while they exceed their shared limit or the space that
+// most disks have had above their reserves throughout shortageMin. Every node watches the disks, so a new leader need not wait.
 func (n *Node) shed() {
 	rooms := newRooms(cmp.Or(n.cfg.test.shortageMin, shortageMin))
 	for n.tasks.Sleep(context.Background(), exchangeEvery) == nil {
@@ -42,17 +40,6 @@ func newRooms(span time.Duration) rooms {
 func (r rooms) add(room uint64) uint64 {
 	r[copy(r, r[1:])] = room
 	return slices.Max(r)
-}
-
-func (n *Node) diskRoom() uint64 {
-	room := int64(math.MaxInt64)
-	for _, id := range n.replica.Storing() {
-		// Both numbers are 0 if the node cannot read its free space.
-		if c, at := n.directory.Get(id); n.now().Sub(at) <= diskStatusAgeMax && c.Free+c.Reserve > 0 {
-			room = min(room, max(c.Free-c.Reserve, c.Reserve/reserveShare))
-		}
-	}
-	return uint64(room)
 }
 
 func (n *Node) shedTo(room uint64) {

@@ -7,17 +7,10 @@ import (
 	"tercet.dev/tercet/engine/proto"
 )
 
-func TestUndeliveredDeadLettersGiveWayOnAFillingDisk(t *testing.T) {
-	const reserve, letters, size = 8 << 20, 64, 64 << 10
-	m := newMachines(testSeed(t))
-	c := newCluster(t, func(cfg *Config) {
-		m.use(cfg)
-		cfg.DiskReserve, cfg.VirtualClock, cfg.test.shortageMin = reserve, true, exchangeEvery
-	})
-	c.start(founders...)
-	c.inSync(3)
-	lead, filling := c.roles()
-	via := c.node(lead)
+func TestUndeliveredDeadLettersGiveWayOnFillingDisks(t *testing.T) {
+	const letters, size = 64, 64 << 10
+	c, m := startOnSmallDisks(t)
+	via := c.node(c.leader())
 	do := func(command proto.Command) { must(t, via, Proposal{Command: command.AppendTo(nil)}) }
 	do(&proto.GroupSet{Topic: "abandoned", Group: "g", Create: true})
 	for range letters {
@@ -34,14 +27,11 @@ func TestUndeliveredDeadLettersGiveWayOnAFillingDisk(t *testing.T) {
 	if g := group(); g.ParkedUndelivered != letters {
 		t.Fatalf("before the disk fills: %+v", g)
 	}
-	capacity := int64(1 << 30)
-	m.logs[filling].SetCapacity(capacity)
 	fill := func(room int64, kept uint64) {
 		c.eventually("dead letters to be shed", func() bool {
-			// The disk shrinks by what checkpoints free meanwhile.
-			free, reserved := c.node(filling).space()
-			capacity -= free - reserved - room
-			m.logs[filling].SetCapacity(capacity)
+			for _, name := range founders[1:] { // the disks shrink by what checkpoints free meanwhile
+				leaveRoom(c, m, name, room)
+			}
 			return group().ParkedUndeliveredBytes <= kept
 		})
 		if g := group(); g.Parked == 0 || g.Lost.Total() != uint64(letters-g.Parked) {

@@ -77,7 +77,7 @@ func (n *Node) Status() Status {
 		}
 		if node.InSync && server.Suffrage == hraft.Voter {
 			s.InSync = append(s.InSync, node.Zone)
-		} else if server.Suffrage == hraft.Voter && (node.SlowDisk != "" || node.CatchUp != CatchUp{}) {
+		} else if server.Suffrage == hraft.Voter && (node.SlowDisk != "" || node.DiskFull || node.CatchUp != CatchUp{}) {
 			q.explained++
 		}
 		s.Nodes = append(s.Nodes, node)
@@ -114,16 +114,18 @@ func (n *Node) Status() Status {
 	return s
 }
 
-// fullDiskHint names the members whose full disks stop publishes, and the remedy. It is empty if there are none.
-func fullDiskHint(nodes []NodeStatus) string {
+// fullDiskHint names the members with full disks, what follows, and the remedy. It is empty if there are none.
+func fullDiskHint(nodes []NodeStatus) (hint string) {
 	var full []string
 	for _, node := range nodes {
 		if node.DiskFull && (node.InSync || node.SlowDisk != "") {
 			full = append(full, node.ID)
+		} else if node.DiskFull {
+			hint = node.ID + " is short of disk space, so it stays out of the in-sync set: grow its volume"
 		}
 	}
 	if len(full) == 0 {
-		return ""
+		return hint
 	}
 	return "disk full on " + strings.Join(full, ", ") + ", so publishes are refused: grow the volume, or find the largest topics with " +
 		"tercet topic list and purge them"

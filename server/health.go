@@ -68,6 +68,8 @@ func checkInSync(s raft.Status) (self raft.NodeStatus, _ error) {
 		case n.ID != s.ID || n.Incarnation != s.Incarnation:
 		case n.InSync && n.Role != raft.NonVoter:
 			return n, nil
+		case n.DiskFull:
+			return n, errs.New(errs.Overloaded, "this node is not in sync; it is short of disk space")
 		case n.CatchUp != raft.CatchUp{}:
 			return n, errs.New(errs.Overloaded, "this node is not in sync; it is catching up: %s", n.CatchUp)
 		case n.SlowDisk != "":

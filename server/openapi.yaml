@@ -745,7 +745,7 @@ components:
         firstOffset: {type: integer, format: int64}
         nextOffset: {type: integer, format: int64}
         stored: {type: integer, format: int64, description: Visible messages that have neither expired nor been removed.}
-        storedBytes: {type: integer, format: int64, description: Approximate size of the visible and delayed messages. Absent if 0 and on a gateway.}
+        storedBytes: {type: integer, format: int64, description: Approximate size of the visible and delayed messages and the dead letters. Absent if 0 and on a gateway.}
         published: {type: integer, format: int64}
         publishedBytes: {type: integer, format: int64, description: Size of all messages ever published.}
         groups: {type: integer}
@@ -784,7 +784,7 @@ components:
         rateLimited: {type: boolean, description: "True while messages wait for the group's rate or keyRate, and otherwise absent."}
         parkedUndeliveredBytes: {type: integer, format: int64, description: "Size of the unfinished messages that were parked before their first delivery. Absent if 0."}
         parkedExpiresAt: {type: string, format: date-time, description: "The earliest expiry of a dead letter. Absent if none expires."}
-        parkedUndeliveredPercent: {type: integer, format: int64, description: "Their share of parkedUndeliveredBytesMax in the fullest cell, with an estimate of the backlog that expires within six hours. Absent if 0."}
+        parkedUndeliveredPercent: {type: integer, format: int64, description: "Their share of parkedUndeliveredBytesMax, or else of the room on the disks, in the fullest cell, with an estimate of the backlog that expires within six hours. Absent if 0."}
         lastLostAt: {type: string, format: date-time, description: "About when the last message was lost, purges, seeks and drops aside. Absent if the leader has seen no loss since it started."}
         oldestAt: {type: string, format: date-time}
         settings: {$ref: "#/components/schemas/GroupSettings"}

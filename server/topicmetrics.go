@@ -105,7 +105,7 @@ var (
 	groupAcked       = prometheus.NewDesc("tercet_group_acknowledged_total", "Messages the group acknowledged.", []string{"topic", "group"}, nil)
 	groupCancelled   = prometheus.NewDesc("tercet_group_cancelled_total", "Messages that were cancelled in the group.", []string{"topic", "group"}, nil)
 	groupLost        = prometheus.NewDesc("tercet_group_lost_total", "Messages that left the group without an acknowledgement.", []string{"topic", "group", "reason"}, nil)
-	groupParkedUse   = prometheus.NewDesc("tercet_group_parked_undelivered_ratio", "Share of parkedUndeliveredBytesMax that is used, or needed by the backlog that expires within six hours.", []string{"topic", "group"}, nil)
+	groupParkedUse   = prometheus.NewDesc("tercet_group_parked_undelivered_ratio", "Share of the room for dead letters that were never delivered that is used, or needed by the backlog that expires within six hours.", []string{"topic", "group"}, nil)
 	groupOldest      = prometheus.NewDesc("tercet_group_oldest_message_timestamp_seconds", "When the oldest message the group has not acknowledged was published; 0 without any.", []string{"topic", "group"}, nil)
 	groupCountMax    = prometheus.NewDesc("tercet_group_deliveries_max", "Highest delivery count of a message that is unacknowledged, or was within the last one to two minutes; 0 without any.", []string{"topic", "group"}, nil)
 	groupAgeMax      = prometheus.NewDesc("tercet_group_receive_age_max_seconds", "Greatest age, since it was published, of a message at its delivery to the group within the last one to two minutes; 0 without any.", []string{"topic", "group"}, nil)

@@ -99,7 +99,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The disk of {{ $labels.instance }} has reached its reserve, so publishes are refused."
+          summary: "The disk of {{ $labels.instance }} has reached its reserve, so it cannot store publishes."
           runbook_url: docs/monitoring.md#tercetdiskfull
 
       - alert: TercetDiskFilling

@@ -178,7 +178,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: n1}
             exp_annotations:
-              summary: "The disk of n1 has reached its reserve, so publishes are refused."
+              summary: "The disk of n1 has reached its reserve, so it cannot store publishes."
               runbook_url: docs/monitoring.md#tercetdiskfull
 
   - interval: 1m

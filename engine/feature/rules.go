@@ -74,6 +74,7 @@ type Rules struct {
 	// Level 11.
 	ProvesCulprits        bool // expired leases are counted beyond two and reported, and a suspect's lease can be an offer
 	ForgivesInterruptions bool // a delivery that a worker's stop has ended is handed off, a few times
+	DisksLimitUndelivered bool // by default the free space, not a fixed size, limits dead letters that were never delivered
 }
 
 // RulesOf returns the rules of a level. The caller must not change them.
@@ -142,5 +143,6 @@ func resolve(level int) Rules {
 
 		ProvesCulprits:        level >= Level11,
 		ForgivesInterruptions: level >= Level11,
+		DisksLimitUndelivered: level >= Level11,
 	}
 }

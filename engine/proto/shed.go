@@ -6,7 +6,7 @@ const CmdShed Kind = 55
 // Shed removes some of the dead letters that were never delivered, if they exceed their shared limit or Room, and counts them as
 // LostExpired. Result.Count is their number. It needs feature level 10.
 type Shed struct {
-	// Room is the number of bytes that they may take on the fullest disk.
+	// Room is the number of bytes that they may take, which the leader derives from the disks.
 	Room uint64
 }
 
@@ -17,3 +17,10 @@ func (c *Shed) Kind() Kind { return CmdShed }
 func (c *Shed) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *Shed) layout(f coder) coder { return f.uvarint(&c.Room) }
+
+// Crowding describes a group whose delivered dead letters take more space than the disks have left. They are never shed,
+// so its topic must stop growing.
+type Crowding struct {
+	Group string
+	Bytes uint64
+}

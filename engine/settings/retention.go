@@ -32,10 +32,5 @@ func Retention(level uint32, t *Topic, named, usual, delay time.Duration) time.D
 
 const parkedUndeliveredName = "parkedUndeliveredBytesMax"
 
-// ParkedUndeliveredMax returns a group's limit on the bytes of dead letters that were never delivered.
-func ParkedUndeliveredMax(g *Group) uint64 {
-	return cmp.Or(g.Extra.Get(parkedUndeliveredName).N, limits.ParkedUndeliveredBytesDefault)
-}
-
-// SetsParkedUndeliveredMax reports whether that limit is not the default.
-func SetsParkedUndeliveredMax(g *Group) bool { return g.Extra.Get(parkedUndeliveredName).N > 0 }
+// ParkedUndeliveredMax returns a group's own limit on the bytes of dead letters that were never delivered, or 0.
+func ParkedUndeliveredMax(g *Group) uint64 { return g.Extra.Get(parkedUndeliveredName).N }

@@ -67,7 +67,7 @@ var Groups = Table{
 		Label: "Delivery rate per key", Help: "maximum delivery rate of each message key, retries included, such as 10/m"},
 	{Name: "keyBurst", Type: Count, Max: burstMax, Default: "30 ms of the key rate", Level: feature.Level4, Flag: "key-burst", Valkey: "keyburst", Combine: Strictest,
 		Label: "Burst per key", Help: "number of deliveries that the key rate allows a key at once after an idle period"},
-	{Name: parkedUndeliveredName, Type: Bytes, Max: 1 << 50, Default: "1 GiB", Level: feature.Level7, Flag: "parked-undelivered-bytes-max", Combine: Largest,
+	{Name: parkedUndeliveredName, Type: Bytes, Max: 1 << 50, Default: "what the disks allow", Level: feature.Level7, Flag: "parked-undelivered-bytes-max", Combine: Largest,
 		Label: "Undelivered dead letters", Help: "maximum total size of the dead letters that expired before their first delivery; further ones are lost"},
 	// It has no Valkey name, because setting it needs permissions for two topics.
 	{Name: DeadLetterTopicName, Type: TopicName, Max: 1, Default: "none", Level: feature.Level9, Flag: "dead-letter-topic",

@@ -144,7 +144,7 @@ var catalogue = [codeCount]Info{
 	NotLeader:           {"not_leader", 503, None, "this node is not the leader and could not forward the request", "try again"},
 	NoLeader:            {"no_leader", 503, None, "the cluster has no leader at the moment", "try again; an election takes up to two seconds"},
 	Overloaded:          {"overloaded", 429, None, "the node is overloaded", "slow down and try again after Retry-After seconds"},
-	DiskFull:            {"disk_full", 429, None, "a node's free disk space has fallen to its reserve", "free space on the node named in the message, or shorten retention"},
+	DiskFull:            {"disk_full", 429, None, "free disk space has fallen to the reserve, or below the size of the topic's dead letters", "free space on the node, or redrive or drop the dead letters of the group, that the message names"},
 	ZonesUnavailable:    {"zones_unavailable", 429, None, "durability all was requested and a zone is unavailable", "wait for the zone, or publish with durability in-sync"},
 	Draining:            {"draining", 503, None, "the node is shutting down", "try another node"},
 	OutcomeUnknown:      {"outcome_unknown", 500, Unknown, "the request was proposed and its outcome is unknown", "retry with an idempotency key, or check the result before retrying"},

@@ -148,10 +148,12 @@ const (
 	ParkedPerGroupMax = 100_000
 	// ParkedRetentionMax bounds how long a dead letter is kept after it was parked, if that outlasts its retention.
 	ParkedRetentionMax = 30 * 24 * time.Hour
-	// ParkedUndeliveredBytesDefault is a group's default limit on the dead letters that were never delivered.
-	ParkedUndeliveredBytesDefault = 1 << 30
-	// ParkedUndeliveredSharedBytes limits those of all the groups together that have that default.
-	ParkedUndeliveredSharedBytes = 4 << 30
+	// ParkedUndeliveredSharedMax is the number of dead letters, in the groups without a limit of their own, beyond which
+	// those that were never delivered are shed.
+	ParkedUndeliveredSharedMax = 32_000_000
+	// ParkedUndeliveredBytesDefault and ParkedUndeliveredSharedBytes apply below feature level 11 only: they limit the
+	// bytes of those in one such group, and in all together.
+	ParkedUndeliveredBytesDefault, ParkedUndeliveredSharedBytes = 1 << 30, 4 << 30
 	// ParkedOverheadBytes is what each of them counts beyond its size.
 	ParkedOverheadBytes = 128
 	// ParkedForecast is how far ahead the warning about that limit counts the backlog's expiries.

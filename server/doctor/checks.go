@@ -220,9 +220,9 @@ func checkDisk(f *Facts, report report) string {
 		fix := checkTransfers(n, report)
 		switch reserve, _ := n.Metrics.gauge("tercet_disk_reserve_bytes"); {
 		case free <= reserve:
-			report(Failure, fmt.Sprintf("%s has %s free, within its reserve of %s: publishes are refused", n.ID, gib(free), gib(reserve)), fix)
+			report(Failure, fmt.Sprintf("%s has %s free, within its reserve of %s: it cannot store publishes", n.ID, gib(free), gib(reserve)), fix)
 		case free <= reserveMultiple*reserve:
-			report(Warning, fmt.Sprintf("%s has %s free, and refuses publishes at %s", n.ID, gib(free), gib(reserve)), fix)
+			report(Warning, fmt.Sprintf("%s has %s free, and stores no publishes below %s", n.ID, gib(free), gib(reserve)), fix)
 		}
 	}
 	if len(frees) == 0 {

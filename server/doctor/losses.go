@@ -17,7 +17,7 @@ import (
 // lossWarning is how long a loss is reported as a problem.
 const lossWarning = 24 * time.Hour
 
-// parkedWarningPercent is the share of parkedUndeliveredBytesMax from which a group is reported.
+// parkedWarningPercent is the share of its room for undelivered dead letters from which a group is reported.
 const parkedWarningPercent = 80
 
 // lossFixes has the reasons that no management command asks for.
@@ -39,9 +39,9 @@ func checkLosses(f *Facts, report report) string {
 	for _, g := range f.LossyGroups {
 		g.Name = routefile.Label(g.Name)
 		if g.ParkedUndeliveredPercent >= parkedWarningPercent {
-			report(Warning, fmt.Sprintf("group %q of topic %q needs %d%% of parkedUndeliveredBytesMax for messages that expire before their first delivery; beyond it they are lost",
+			report(Warning, fmt.Sprintf("group %q of topic %q needs %d%% of its room for messages that expire before their first delivery; beyond it they are lost",
 				g.Name, g.Topic, g.ParkedUndeliveredPercent),
-				"repair the consumer and run "+shell.Code("tercet parked redrive %s %s --all", g.Topic, g.Name)+", or raise parkedUndeliveredBytesMax")
+				"repair the consumer and run "+shell.Code("tercet parked redrive %s %s --all", g.Topic, g.Name)+", or make room: grow the disks, or raise parkedUndeliveredBytesMax if it is set")
 		}
 		if g.Name == inventory.UnroutedGroup && g.LostByReason["expired"] > 0 {
 			report(Warning, fmt.Sprintf("topic %q has no consumer group, and has lost %d of its messages", g.Topic, g.LostByReason["expired"]),

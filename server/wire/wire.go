@@ -290,7 +290,7 @@ type Topic struct {
 	NextOffset  uint64 `json:"nextOffset"`
 	// Stored counts the visible messages that have neither expired nor been removed.
 	Stored uint64 `json:"stored"`
-	// StoredBytes is the approximate size of the topic's visible and delayed messages. A gateway does not report it.
+	// StoredBytes is the approximate size of the topic's visible and delayed messages and dead letters. A gateway does not report it.
 	StoredBytes uint64 `json:"storedBytes,omitempty"`
 	// Published and PublishedBytes count everything ever published.
 	Published      uint64 `json:"published"`

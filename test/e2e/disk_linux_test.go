@@ -17,8 +17,8 @@ import (
 	"tercet.dev/tercet/test/workload"
 )
 
-// TestDiskFull fills the disk of one node, a follower and then the leader. Before it is quite full publishes are
-// refused, with nothing stored; receives and acknowledgements go on; when space returns so do publishes, and no
+// TestDiskFull fills the disk of one node, a follower or the leader, which leaves the in-sync set. Before a second
+// disk is quite full publishes are refused, with nothing stored; receives and acknowledgements go on; when space returns so do publishes, and no
 // process was restarted.
 func TestDiskFull(t *testing.T) {
 	testenv.Integration(t)
@@ -57,11 +57,18 @@ func TestDiskFull(t *testing.T) {
 				t.Fatalf("received %d messages, want 10: %v", len(leased), a)
 			}
 
-			// Something else on the victim's disk takes all but the reserve and a little more. The rest the
-			// product takes itself.
-			giveBack := disks[victim.ID].Fill(128<<20 + 48<<20)
-			taken := 0
+			// Something else takes half of the victim's reserve, and more is published than it has room for.
+			giveBackFirst := disks[victim.ID].Fill(64 << 20)
+			c.WaitInSync(zonesWithout(c, victim)...)
+			const unstored = 500
+			taken := unstored
 			body := workload.Body("large", 200<<10)
+			for range unstored {
+				publish(t, load, "filling", body)
+			}
+
+			// On a second disk it takes all but the reserve and a little more. The rest the product takes itself.
+			giveBack := disks[other.ID].Fill(128<<20 + 48<<20)
 			// refused sends until the disk is full, and returns the refusal. What a node reclaims in the background may make room again.
 			refused := func(what string, send func() harness.Answer) (a harness.Answer) {
 				t.Helper()
@@ -71,7 +78,7 @@ func TestDiskFull(t *testing.T) {
 					case a.Outcome == harness.OK:
 						taken++
 						if taken > 2000 {
-							t.Fatalf("%d MiB were taken, and %d MiB are free on %s", taken/5, disks[victim.ID].Free()>>20, victim.ID)
+							t.Fatalf("%d MiB were taken, and %d MiB are free on %s", taken/5, disks[other.ID].Free()>>20, other.ID)
 						}
 						return errors.New("still taken")
 					case a.Outcome == harness.Unknown:
@@ -86,8 +93,8 @@ func TestDiskFull(t *testing.T) {
 			}
 			start := time.Now()
 			first := refused("a publish", func() harness.Answer { return load.Publish(t.Context(), "filling", body, nil).Answer })
-			free := disks[victim.ID].Free()
-			t.Logf("refused after %d MiB in %v, with %d MiB free on %s", taken/5, time.Since(start).Round(time.Millisecond), free>>20, victim.ID)
+			free := disks[other.ID].Free()
+			t.Logf("refused after %d MiB in %v, with %d MiB free on %s", taken/5, time.Since(start).Round(time.Millisecond), free>>20, other.ID)
 			if first.RetryAfter() <= 0 {
 				t.Error("the refusal names no time to try again")
 			}
@@ -120,6 +127,7 @@ func TestDiskFull(t *testing.T) {
 				pids[n.ID] = n.Process().PID
 			}
 			giveBack()
+			giveBackFirst()
 			start = time.Now()
 			after := publish(t, load, "after", []byte("after"))
 			t.Logf("taken again %v after the space returned, with %d zones", time.Since(start).Round(time.Millisecond), after.Zones)

@@ -14,7 +14,7 @@ import (
 	"tercet.dev/tercet/test/workload"
 )
 
-// TestFullDiskRecoversByExpiry fills one node's disk with short-lived messages and a few long-lived ones between them. When the
+// TestFullDiskRecoversByExpiry fills two nodes' disks with short-lived messages and a few long-lived ones between them. When the
 // former expire, publishing resumes without a restart, and the latter are still delivered.
 func TestFullDiskRecoversByExpiry(t *testing.T) {
 	testenv.Integration(t)
@@ -22,7 +22,7 @@ func TestFullDiskRecoversByExpiry(t *testing.T) {
 	c := harness.New(t, harness.Options{
 		Args: []string{"--virtual-clock", "--wal-segment-size", "8MiB", "--disk-reserve", "96MiB"},
 		DataDir: func(id string) string {
-			if id == "n1" {
+			if id != "n3" {
 				return filepath.Join(harness.MountSmall(t, 256<<20).Dir, "data")
 			}
 			return filepath.Join(t.TempDir(), "data")

@@ -99,8 +99,7 @@ type Directory struct {
 	dirty   bool
 
 	refusing sync.Map // set of proto.NodeID whose ports refused the last redial
-	// FullDisk is set while a node of the in-sync set has less free space than its disk reserve.
-	FullDisk atomic.Pointer[FullDisk]
+	disks    atomic.Pointer[Disks]
 }
 
 type statusAt struct {

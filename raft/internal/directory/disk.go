@@ -1,11 +1,31 @@
 package directory
 
-// FullDisk describes an in-sync node whose free space is below its reserve. Among several, it is one with Exhausted set, if any.
-type FullDisk struct {
-	// Node is the node's name.
-	Node string
-	// Exhausted is set if even the disk reserve is nearly used up, so that consumers may not add data either.
+import "tercet.dev/tercet/engine/proto"
+
+// Disks is what a node concludes from all nodes' free space.
+type Disks struct {
+	// Full names a node that must store publishes, and whose free space is below its reserve. Among several, it is an
+	// exhausted one, if any.
+	Full string
+	// Exhausted is set if even the reserve of Full is nearly used up, so that consumers may not add data either.
 	Exhausted bool
+	// Spared is the voter that stays out of the in-sync set because it is short of space.
+	Spared proto.NodeID
+	// Paused is set while this node must take no entries.
+	Paused bool
+	// Crowded has the topics that take no publishes, by name.
+	Crowded map[string]proto.Crowding
+}
+
+// SetDisks replaces the result of Disks.
+func (d *Directory) SetDisks(disks Disks) { d.disks.Store(&disks) }
+
+// Disks returns the latest conclusions.
+func (d *Directory) Disks() Disks {
+	if disks := d.disks.Load(); disks != nil {
+		return *disks
+	}
+	return Disks{}
 }
 
 // exhaustedBelow caps the free-space threshold below which a disk counts as exhausted, so that even consumers may not add data. It leaves

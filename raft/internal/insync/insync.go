@@ -14,7 +14,7 @@ import (
 //	            behind without progress for zone-timeout,
 //	            or for a quarter of it after a silence of zone-timeout,
 //	            or its port refused a redial, or it says that its disk is stalled,
-//	            or its disk is slow (slow.go)
+//	            or its disk is slow (slow.go), or it alone is short of space
 //	          ┌────────────────────────────────────────────┐
 //	      ┌───┴───┐                                   ┌────▼───┐
 //	      │  in   │                                   │  out   │◄─┐ further behind than 1 MiB and
@@ -58,7 +58,7 @@ type Voter struct {
 	Connected bool
 	// Refused is set if the last attempt to reconnect to the voter got "connection refused", so its process is down.
 	Refused bool
-	// Stalled is set if the voter reports that its disk is stalled.
+	// Stalled is set if the voter reports that its disk is stalled, or it alone is short of space.
 	Stalled bool
 	Disk    Disk
 }

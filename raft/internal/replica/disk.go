@@ -1,26 +1,54 @@
 package replica
 
 import (
+	"context"
 	"time"
 
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/raft/internal/proposal"
+	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
 // refuseOnFullDisk returns an error if a full disk forbids a command that adds data. While free space is below the disk reserve, only
 // commands that consume data may write, since they free space. When the reserve itself is nearly used up, they may move elements between
-// keys but not add any.
+// keys but not add any. A topic that its dead letters crowd is refused earlier.
 func (r *Replica) refuseOnFullDisk(w proposal.Workload) *errs.Error {
-	full := r.cfg.Directory.FullDisk.Load()
-	if full == nil {
+	disks := r.cfg.Directory.Disks()
+	if o, ok := w.(*command.Op); ok && (o.Messages > 0 || o.Kind == proto.CmdUploadOpen) {
+		if c, crowded := disks.Crowded[string(o.Topic)]; crowded {
+			return diskFull("topic %q takes no publishes, because the dead letters of its group %q take %d MiB, more than the disks have left: "+
+				"repair the consumer and run %s, or drop them", o.Topic, c.Group, c.Bytes>>20+1,
+				shell.Code("tercet parked redrive %s %s --all", string(o.Topic), c.Group))
+		}
+	}
+	if disks.Full == "" {
 		return nil
 	}
 	if w != nil {
-		if consumes, grows := w.Consumes(); consumes && !(grows && full.Exhausted) {
+		if consumes, grows := w.Consumes(); consumes && !(grows && disks.Exhausted) {
 			return nil
 		}
 	}
-	e := errs.New(errs.DiskFull, "the disk of node %s has reached its reserve", full.Node)
+	return diskFull("the disk of node %s has reached its reserve", disks.Full)
+}
+
+func diskFull(format string, args ...any) *errs.Error {
+	e := errs.New(errs.DiskFull, format, args...)
 	e.RetryAfter = 5 * time.Second
 	return e
+}
+
+// shortHandOverEvery is how often a leader that is short of space tries to hand over. It refuses publishes meanwhile.
+const shortHandOverEvery = 5 * time.Second
+
+// handOverIfShort transfers the leadership if this node should leave the in-sync set for lack of space.
+func (r *Replica) handOverIfShort(now time.Time) {
+	if r.cfg.Directory.Disks().Spared != r.cfg.ID || now.Sub(r.shortHandOverAt) < shortHandOverEvery {
+		return
+	}
+	r.shortHandOverAt = now
+	r.log.Warn("this node is short of disk space: transferring leadership")
+	r.tasks.Go(func() { _ = r.Transfer(context.Background(), "") }) // it logs a failure, and this node keeps leading
 }

@@ -26,6 +26,9 @@ func (r *Replica) stepPolicy(draining bool) {
 		}
 	}
 	r.nudge(head, views)
+	if !draining {
+		r.handOverIfShort(now)
+	}
 	// Sending a snapshot can itself make a disk slow, and the next leader would have to start it again.
 	mayHandOver := !draining && r.SlowZone().Node == r.cfg.ID && len(r.snaps.sending) == 0 &&
 		slices.ContainsFunc(views, func(v insync.Voter) bool { return r.unfit(v.ID) == "" })
@@ -69,9 +72,12 @@ func (r *Replica) changeSet(change insync.Change, slow bool) {
 		r.Service.Urge(&proto.Expand{Node: change.Node, Epoch: change.Epoch}, nil)
 		return
 	}
-	if slow {
+	switch {
+	case change.Node == r.cfg.Directory.Disks().Spared:
+		r.log.Warn("removing a zone that is short of disk space from the in-sync set", fields...)
+	case slow:
 		r.log.Warn("removing a zone with a slow disk from the in-sync set", fields...)
-	} else {
+	default:
 		r.log.Warn("removing an unreachable or lagging zone from the in-sync set", fields...)
 	}
 	r.Service.Urge(&proto.Shrink{Node: change.Node, Epoch: change.Epoch}, nil)
@@ -95,7 +101,7 @@ func (r *Replica) view(id proto.NodeID, head uint64, now time.Time) insync.Voter
 	behind := r.meter.between(match, head, end)
 	return insync.Voter{ID: id, Match: match, BehindBytes: behind, Position: int64(end) - behind, Heard: r.LastHeard(id),
 		Connected: r.cfg.Mesh.Connected(peer.ID(id)) && directory.Stays(id), Refused: directory.Refusing(id),
-		Stalled: directory.Stalled(id, now), Disk: directory.Disk(id, now)}
+		Stalled: directory.Stalled(id, now) || id == directory.Disks().Spared, Disk: directory.Disk(id, now)}
 }
 
 // SlowZone returns the voter with a slow disk, according to the leader.

@@ -175,6 +175,8 @@ type Replica struct {
 	opensIn  atomic.Uint64
 	openTerm atomic.Uint64
 	stalled  atomic.Bool
+	// shortHandOverAt is when handOverIfShort last tried. Only stepPolicy uses it.
+	shortHandOverAt time.Time
 
 	policyMu sync.Mutex
 	policy   *insync.Policy

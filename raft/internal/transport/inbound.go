@@ -126,6 +126,10 @@ func (t *Transport) takeAppend(r *peer.Request) error {
 	if err != nil {
 		return err
 	}
+	if len(req.Entries) > 0 && t.o.Paused != nil && t.o.Paused() {
+		r.Fail(peer.CodeBusy, "the disk is nearly full")
+		return nil
+	}
 	if l, ok := t.o.Log.(commitObserver); ok {
 		l.LeaderCommitted(req.LeaderCommitIndex)
 	}

@@ -62,6 +62,8 @@ type Options struct {
 	OnAdvance func(Advance)
 	// ObserveGate, if not nil, is told how long each response was delayed for an fsync, on the follower's or leader's side.
 	ObserveGate func(leader bool, held time.Duration)
+	// Paused, if set, reports whether this node must take no entries.
+	Paused func() bool
 	// Logger is the parent of the transport's logger.
 	Logger hclog.Logger
 

@@ -151,7 +151,7 @@ func (d *DeadLetters) Undelivered(ready uint64, now int64) (bytes, percent uint6
 		}
 	}
 	mean := g.Topic.Bytes()/max(g.Topic.Published(), 1) + limits.ParkedOverheadBytes
-	return bytes, 100 * (bytes + min(soon, ready)*mean) / settings.ParkedUndeliveredMax(&g.Settings)
+	return bytes, 100 * (bytes + min(soon, ready)*mean) / d.undeliveredRoom()
 }
 
 // BeforeParking returns the latest time up to now at which the group has no message left to park. At a later time a

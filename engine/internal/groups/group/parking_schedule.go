@@ -8,7 +8,6 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/storage/block"
 	"tercet.dev/tercet/engine/internal/storage/store"
-	"tercet.dev/tercet/engine/settings"
 )
 
 // An undelivered message is parked before the cluster time passes its expiry (I24). Afterwards nothing tells it from an
@@ -175,7 +174,7 @@ func parkOverdue(t *topic.Topic, b *block.Block, i uint32) {
 	for _, g := range Of(t).ByInc { // the groups are independent, so map order does not matter
 		if g.DeadLetters.parksExpired(b.Ref(i)) {
 			g.Fold()
-			g.DeadLetters.parkUndelivered(b, i, g.now(), settings.ParkedUndeliveredMax(&g.Settings))
+			g.DeadLetters.parkUndelivered(b, i, g.now(), g.DeadLetters.undeliveredMax())
 			g.grow(24)
 		} else if g.Deployments.SetsAsideDelayed(b.Ref(i)) {
 			g.Losses.received(b.Base + uint64(i))
@@ -186,7 +185,7 @@ func parkOverdue(t *topic.Topic, b *block.Block, i uint32) {
 // parkSegment parks a segment's messages that expire up to a time, and records the next expiry in it. No dead letter
 // is dated later than now.
 func (s *ParkingSchedule) parkSegment(g *Group, number uint64, upTo, now int64) {
-	a, limit, p := g.Audit(), settings.ParkedUndeliveredMax(&g.Settings), g.DeadLetters.parking
+	a, limit, p := g.Audit(), g.DeadLetters.undeliveredMax(), g.DeadLetters.parking
 	g.Fold()
 	a.CatchUp()
 	before, next, end := g.Unacked.DeadLetters(), int64(order.Never), (number+1)<<segmentShift

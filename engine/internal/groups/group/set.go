@@ -1,6 +1,9 @@
 package group
 
 import (
+	"math"
+	"sync/atomic"
+
 	"tercet.dev/tercet/engine/internal/groups/rate"
 	"tercet.dev/tercet/engine/internal/groups/unacked"
 	"tercet.dev/tercet/engine/internal/messages/topic"
@@ -38,8 +41,10 @@ type Set struct {
 	keyCache  any
 
 	// These limits are constants, except in tests.
-	UnackedMax, ValkeyMax, ConsumersMax int
-	SharedUndeliveredMax                uint64
+	UnackedMax, ValkeyMax, ConsumersMax                             int
+	UndeliveredMax, SharedUndeliveredMax, SharedUndeliveredCountMax uint64
+	// spareRoom is how many more bytes of dead letters that were never delivered the disks have room for. It is local.
+	spareRoom atomic.Uint64
 }
 
 // NewSet returns an empty set with the default limits. keepsAcknowledged reports whether DropAcknowledged is suspended
@@ -48,7 +53,9 @@ func NewSet(ts *topic.Set, keepsAcknowledged func(topic string) bool) *Set {
 	gs := &Set{Store: ts.Store, Topics: ts,
 		Limit:      ShardLimit{Allowance: limits.UnsettledAlways, Limit: limits.UnsettledPerShardMax},
 		UnackedMax: limits.UnsettledPerGroupMax, ValkeyMax: limits.UnsettledPerValkeyGroupMax,
-		ConsumersMax: limits.ConsumersPerGroupMax, SharedUndeliveredMax: limits.ParkedUndeliveredSharedBytes}
+		ConsumersMax: limits.ConsumersPerGroupMax, SharedUndeliveredMax: limits.ParkedUndeliveredSharedBytes,
+		UndeliveredMax: limits.ParkedUndeliveredBytesDefault, SharedUndeliveredCountMax: limits.ParkedUndeliveredSharedMax}
+	gs.spareRoom.Store(math.MaxInt64)
 	gs.Pager.Reset(gs.Store)
 	gs.Large.gs, gs.Unrouted.gs, gs.Parking = gs, gs, newParkingSchedule(gs)
 	gs.Drops = Drops{gs: gs, suspended: keepsAcknowledged}

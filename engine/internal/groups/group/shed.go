@@ -2,6 +2,7 @@ package group
 
 import (
 	"cmp"
+	"math"
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/groups/life"
@@ -10,9 +11,18 @@ import (
 	"tercet.dev/tercet/engine/settings"
 )
 
-// The dead letters that were never delivered have two limits beside their group's: SharedUndeliveredMax, and the free
-// disk space, which only the leader knows. Beyond either, the group with the most gives up its oldest. So an abandoned
-// group cannot take the room of one that is only behind.
+// The dead letters that were never delivered have two limits beside their group's: the free disk space, which the leader
+// proposes, and one that the groups without their own share, which bounds memory. Beyond either, the group with the most
+// gives up its oldest. So an abandoned group cannot take the room of one that is only behind.
+
+// undeliveredMax returns the bytes beyond which the group makes no more of them.
+func (d *DeadLetters) undeliveredMax() uint64 {
+	usual := d.g.set.UndeliveredMax
+	if d.g.Rules().DisksLimitUndelivered {
+		usual = math.MaxUint64
+	}
+	return cmp.Or(settings.ParkedUndeliveredMax(&d.g.Settings), usual)
+}
 
 // shedChunksMax bounds the chunks that one Shed changes.
 const shedChunksMax = 16
@@ -21,22 +31,26 @@ const shedChunksMax = 16
 // an upper bound.
 func (gs *Set) overLimit(room uint64) (groups []*Group, excess uint64) {
 	var sharing []*Group
-	var total, shared uint64
+	var total, shared, count uint64
 	for g := range gs.each {
 		bytes := g.Unacked.ParkedBytes()
 		if bytes == 0 {
 			continue
 		}
 		groups, total = append(groups, g), total+bytes
-		if !settings.SetsParkedUndeliveredMax(&g.Settings) {
-			sharing, shared = append(sharing, g), shared+bytes
+		if settings.ParkedUndeliveredMax(&g.Settings) == 0 {
+			sharing, shared, count = append(sharing, g), shared+bytes, count+uint64(g.Unacked.DeadLetters())
 		}
+	}
+	sharedMax := gs.SharedUndeliveredMax
+	if gs.Store.Rules().DisksLimitUndelivered {
+		sharedMax = shared - shared/max(count, 1)*(count-min(count, gs.SharedUndeliveredCountMax))
 	}
 	switch {
 	case total > room:
 		return groups, total - room
-	case shared > gs.SharedUndeliveredMax:
-		return sharing, shared - gs.SharedUndeliveredMax
+	case shared > sharedMax:
+		return sharing, shared - sharedMax
 	}
 	return nil, 0
 }

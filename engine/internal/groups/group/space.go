@@ -1,0 +1,58 @@
+package group
+
+import (
+	"math"
+	"math/bits"
+
+	"tercet.dev/tercet/engine/internal/messages/topic"
+	"tercet.dev/tercet/engine/proto"
+)
+
+// What dead letters take on the disks. All of it is estimated, and differs between nodes.
+
+// ReviewSpace takes note of the free space, and returns the topics whose delivered dead letters exceed it, by name. It
+// needs only the read lock.
+func ReviewSpace(gs *Set, room uint64) (crowded map[string]proto.Crowding) {
+	var undelivered uint64
+	for g := range gs.each {
+		undelivered += g.Unacked.ParkedBytes()
+		size := g.Topic.DeadLetterSize()
+		if uint64(g.Unacked.DeadLetters())*size <= room {
+			continue
+		}
+		var info proto.GroupInfo
+		g.At(g.now()).Tally(&info, "")
+		if bytes := uint64(info.Parked-info.ParkedUndelivered) * size; bytes > max(room, crowded[g.Topic.Name].Bytes) {
+			if crowded == nil {
+				crowded = make(map[string]proto.Crowding)
+			}
+			crowded[g.Topic.Name] = proto.Crowding{Group: g.Name, Bytes: bytes}
+		}
+	}
+	gs.spareRoom.Store(room - min(room, undelivered))
+	return crowded
+}
+
+// undeliveredRoom returns how many bytes of dead letters that were never delivered the group can keep.
+func (d *DeadLetters) undeliveredRoom() uint64 {
+	if limit := d.undeliveredMax(); limit != math.MaxUint64 {
+		return limit
+	}
+	return max(d.g.Unacked.ParkedBytes()+d.g.set.spareRoom.Load(), 1)
+}
+
+// OutlivedBytes returns the size of a topic's dead letters whose messages have expired. Those before first all have.
+func OutlivedBytes(t *topic.Topic, first uint64) uint64 {
+	var outlived topic.OffsetSet
+	for _, g := range Of(t).ByInc {
+		for word, mask := range g.Unacked.Retained() {
+			before := uint64(1)<<(first-min(first, word<<topic.WordShift)) - 1 // all ones if the shift is 64 or more
+			outlived.Add(word, mask&(before|t.Copied[word]))
+		}
+	}
+	n := 0
+	for _, mask := range outlived {
+		n += bits.OnesCount64(mask)
+	}
+	return uint64(n) * t.DeadLetterSize()
+}

@@ -1,0 +1,109 @@
+package raft
+
+import (
+	"strings"
+	"testing"
+
+	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/internal/errs"
+)
+
+const testReserve = 8 << 20
+
+func startOnSmallDisks(t *testing.T) (*cluster, *machines) {
+	m := newMachines(testSeed(t))
+	c := newCluster(t, func(cfg *Config) {
+		m.use(cfg)
+		cfg.DiskReserve, cfg.VirtualClock, cfg.test.shortageMin = testReserve, true, exchangeEvery
+	})
+	c.start(founders...)
+	c.inSync(3)
+	return c, m
+}
+
+// leaveRoom shrinks or grows a node's disk until that much is free above its reserve.
+func leaveRoom(c *cluster, m *machines, name string, room int64) {
+	const ample = 1 << 30
+	m.logs[name].SetCapacity(ample)
+	free, reserve := c.node(name).space()
+	m.logs[name].SetCapacity(ample - free + reserve + room)
+}
+
+func TestOneShortDiskLeavesTheInSyncSet(t *testing.T) {
+	for _, role := range []string{"follower", "leader"} {
+		t.Run(role, func(t *testing.T) {
+			c, m := startOnSmallDisks(t)
+			other, short := c.roles()
+			if role == "leader" {
+				other, short = short, other
+			}
+			m.logs[short].SetCapacity(testReserve / 2)
+			c.inSync(2)
+			via := c.node(other)
+			must(t, via, Proposal{Command: publishCommand("a", "x")})
+			if s := via.Status(); s.Leader == short || !strings.Contains(s.Hint, short+" is short of disk space") {
+				t.Errorf("status: %+v", s)
+			}
+
+			m.logs[short].SetCapacity(testReserve / 8)
+			c.eventually("the node to pause", func() bool { return c.node(short).directory.Disks().Paused })
+			for range 20 {
+				must(t, via, Proposal{Command: publishCommand("a", "y")})
+			}
+			if last := c.node(short).replica.Log.Last(); last+19 > c.node(via.Status().Leader).replica.Log.Last() {
+				t.Errorf("the paused node has taken entries up to %d", last)
+			}
+
+			m.logs[short].SetCapacity(0)
+			c.inSync(3)
+			c.agree()
+		})
+	}
+}
+
+func TestDeliveredDeadLettersStopOnlyTheirTopic(t *testing.T) {
+	const letters, size = 64, 64 << 10
+	c, m := startOnSmallDisks(t)
+	via := c.node(c.leader())
+	do := func(command proto.Command) Reply { return must(t, via, Proposal{Command: command.AppendTo(nil)}) }
+	do(&proto.GroupSet{Topic: "failing", Group: "g", Create: true})
+	for range letters {
+		do(&proto.Publish{Topic: "failing", Messages: []proto.NewMessage{{RetentionDefault: true, Body: make([]byte, size)}}})
+		d := must(t, via, Proposal{Command: receiveCommand("failing", "g", 1)}).Deliveries[0]
+		do(&proto.Settle{Topic: "failing", Group: "g", Op: proto.Reject, Receipts: []proto.Receipt{d.Receipt}})
+	}
+	var refusal error
+	refused := func() bool {
+		_, refusal = via.Propose(testContext(t), Proposal{Command: publishCommand("failing", "x")})
+		return errs.CodeOf(refusal) == errs.DiskFull
+	}
+	c.eventually("the topic to be refused", func() bool {
+		for _, name := range founders {
+			leaveRoom(c, m, name, letters*size/2)
+		}
+		return refused()
+	})
+	if !strings.Contains(refusal.Error(), "tercet parked redrive failing g") {
+		t.Errorf("refused with %v", refusal)
+	}
+	must(t, via, Proposal{Command: publishCommand("other", "x")})
+	if dropped := do(&proto.Parked{Topic: "failing", Group: "g", Op: proto.Drop, Max: 1000}).Count; dropped != letters {
+		t.Errorf("%d dead letters were left", dropped)
+	}
+	c.eventually("the topic to take publishes", func() bool { return !refused() })
+}
+
+func TestRoomIsThatOfAMajority(t *testing.T) {
+	c, m := startOnSmallDisks(t)
+	via := c.node("n1")
+	for _, name := range []string{"n2", "n3"} {
+		if room := via.diskRoom(); room < 1<<28 {
+			t.Fatalf("a room of %d before %s is short", room, name)
+		}
+		m.logs[name].SetCapacity(testReserve / 2)
+		c.eventually("the report of "+name, func() bool { return via.diskOf(c.node(name).id).DiskFull() })
+	}
+	if room := via.diskRoom(); room > 1<<20 {
+		t.Errorf("a room of %d on two full disks", room)
+	}
+}
