@@ -82,10 +82,12 @@ func TestTercetSettings(t *testing.T) {
 		{"TERCET REDRIVE k g x", "-ERR Invalid stream ID specified as stream command argument"},
 		{"TERCET GETSTREAM none", "-ERR no such key"},
 		{"TERCET SETSTREAM none PAUSED yes", "-ERR no such key"},
-		{"TERCET SETSTREAM k RETENTION 120", "+OK"},
+		{"TERCET SETSTREAM k RETENTION 120", "-ERR a default retention below a day needs RETENTIONMAX, because dead letters outlive it: " +
+			"set that to 120 seconds to delete them with their messages, or to 604800 to keep them for up to a week"},
+		{"TERCET SETSTREAM k RETENTION 120 RETENTIONMAX 600", "+OK"},
 		{"TERCET SETSTREAM k MAXENTRIES 3", "+OK"},
 		{"TERCET SETSTREAM k RETENTIONMAX 60", "-ERR the request is not well formed"},
-		{"TERCET GETSTREAM k", "*14|$9|retention|:120|$12|retentionmax|:0|$10|maxentries|:3|$8|maxbytes|:0|$16|dropacknowledged|$2|no|$6|paused|$2|no|$7|delayed|:0"},
+		{"TERCET GETSTREAM k", "*14|$9|retention|:120|$12|retentionmax|:600|$10|maxentries|:3|$8|maxbytes|:0|$16|dropacknowledged|$2|no|$6|paused|$2|no|$7|delayed|:0"},
 		{"TERCET NOSUCH k", "-ERR unknown subcommand 'NOSUCH'. Try TERCET HELP."},
 	} {
 		c.want(x.line, x.want)

@@ -483,7 +483,7 @@ func TestEveryMessageIsAccountedFor(t *testing.T) {
 		defer func() { m.a.close(); m.b.close() }()
 		m.do(&proto.Init{ClusterID: "c", Level: feature.Max})
 		m.addGroup("g")
-		m.do(&proto.TopicSet{Topic: "t", Settings: &proto.TopicSettings{DropAcknowledged: r.IntN(4) == 0, RetentionDefault: accountRetention}})
+		m.do(&proto.TopicSet{Topic: "t", Create: true, Settings: &proto.TopicSettings{DropAcknowledged: r.IntN(4) == 0, RetentionDefault: accountRetention}})
 		for range 400 {
 			m.step()
 			m.check(false)

@@ -28,7 +28,7 @@ type batch struct {
 	failures []*errs.Error
 
 	regional *regional
-	times    longTimes
+	exchange *exchange
 	unknown  *unknownHeaders
 	dropped  headerSet
 	base     messageHead // defaults for every message of the batch, from the request's headers
@@ -65,7 +65,7 @@ func (x *exchange) sendBatch() *errs.Error {
 	}
 	b := batches.Get().(*batch)
 	defer func() { b.reset(); batches.Put(b) }()
-	b.server, b.times = x.s, longTimes{x: x}
+	b.server, b.exchange = x.s, x
 	if e := b.defaults(h); e != nil {
 		return e
 	}

@@ -78,7 +78,7 @@ func (b *batch) add(head []byte, src source, at extent) *errs.Error {
 	}
 	msg := &b.parsed.msg
 	if e == nil {
-		e = b.times.check(msg)
+		e = b.exchange.checkLongTimes(msg)
 	}
 	if e == nil && b.regional != nil {
 		var prepared proto.NewMessage
@@ -146,7 +146,7 @@ func (b *batch) parseHead(head []byte) *errs.Error {
 	if e := p.finish(); e != nil {
 		return e
 	}
-	if e := b.times.x.checkDebounce(&p.msg); e != nil {
+	if e := b.exchange.checkDebounce(&p.msg); e != nil {
 		return e
 	}
 	return b.server.checkKey(&p.msg)

@@ -19,7 +19,7 @@ const oneDay = 24 * time.Hour
 
 func inDays(n int) string { return strconv.Itoa(n * 24 * 3600) }
 
-func TestLongTimesNeedARaisedLimit(t *testing.T) {
+func TestLongTimesNeedNoSetting(t *testing.T) {
 	t.Parallel()
 	nodes := nodetest.Start(t, 3)
 	var bases []string
@@ -40,35 +40,40 @@ func TestLongTimesNeedARaisedLimit(t *testing.T) {
 		}
 		return []string{out.Results[0].Code, out.Results[1].Code}
 	}
-	expect(t, send(bases[1], wire.HeaderRetention, "604801"), 400, "invalid_header")
-	expect(t, call(t, "GET", bases[0]+"/v1/topics/t", nil), 404, "topic_not_found")
-	if codes := batch(); codes[0] != "" || codes[1] != "invalid_header" {
-		t.Errorf("with the default limit: %q", codes)
-	}
-	expect(t, send(bases[1], wire.HeaderDelay, "604801"), 400, "invalid_header")
-	for _, body := range []string{`{"retentionMaxSeconds":31622401}`, `{"retentionDefaultSeconds":604801}`} {
-		expect(t, call(t, "PUT", bases[0]+"/v1/topics/t", []byte(body)), 400, "invalid_body")
-	}
-
-	m.do(200, "PUT", "/v1/topics/t", `{"retentionMaxSeconds":31622400}`, nil)
 	for _, base := range bases {
 		expect(t, send(base, wire.HeaderRetention, inDays(366), wire.HeaderDelay, inDays(365)), 201, "")
 	}
 	if codes := batch(); codes[0] != "" || codes[1] != "" {
-		t.Errorf("with the raised limit: %q", codes)
+		t.Errorf("a batch: %q", codes)
 	}
 	expect(t, send(bases[1], wire.HeaderRetention, "31622401"), 400, "invalid_header")
 	expect(t, send(bases[1], wire.HeaderDelay, inDays(30)), 201, "")
 	m.do(200, "PUT", "/v1/topics/t", `{"retentionDefaultSeconds":`+inDays(40)+`}`, nil)
 	expect(t, send(bases[1], wire.HeaderDelay, inDays(30)), 201, "")
-	expect(t, call(t, "PUT", bases[0]+"/v1/topics/t", []byte(`{"retentionMaxSeconds":0}`)), 400, "invalid_body")
+	expect(t, call(t, "PUT", bases[0]+"/v1/topics/t", []byte(`{"retentionMaxSeconds":31622401}`)), 400, "invalid_body")
+}
+
+func TestShortDefaultRetentionNeedsAMaximum(t *testing.T) {
+	t.Parallel()
+	_, base := start(t, Options{Backend: newNode(t)})
+	m := manager{t, base}
+	r := call(t, "PUT", base+"/v1/topics/t", []byte(`{"retentionDefaultSeconds":900}`))
+	expect(t, r, 400, "invalid_body")
+	if !bytes.Contains(r.body, []byte("900 seconds to delete")) || !bytes.Contains(r.body, []byte("604800 to keep")) {
+		t.Errorf("the error lacks a choice: %s", r.body)
+	}
+	m.do(200, "PUT", "/v1/topics/t", `{"retentionDefaultSeconds":900,"retentionMaxSeconds":900}`, nil)
+	m.do(200, "PUT", "/v1/topics/t", `{"retentionDefaultSeconds":600}`, nil)
+	// A topic that has one without a maximum stays changeable.
+	m.do(200, "PUT", "/v1/topics/t", `{"retentionMaxSeconds":0}`, nil)
+	m.do(200, "PUT", "/v1/topics/t", `{"retentionDefaultSeconds":600,"depthMax":5}`, nil)
 }
 
 func TestLongDelays(t *testing.T) {
 	t.Parallel()
 	_, base := start(t, Options{Backend: newNode(t), VirtualClock: true})
 	m := manager{t, base}
-	m.do(200, "PUT", "/v1/topics/t", `{"retentionMaxSeconds":31622400,"retentionDefaultSeconds":31622400}`, nil)
+	m.do(200, "PUT", "/v1/topics/t", `{"retentionDefaultSeconds":31622400}`, nil)
 	large := bytes.Repeat([]byte("large"), 500_000)
 	sendMessage(t, base, "t", large, wire.HeaderDelay, inDays(300))
 	moved := sendMessage(t, base, "t", []byte("moved"), wire.HeaderDelay, "60", wire.HeaderIdempotencyKey, "k")
@@ -110,7 +115,7 @@ func TestLongDelays(t *testing.T) {
 	take(65*oneDay+time.Minute, []byte("moved"))
 }
 
-func TestRaisedTopicNeedsNoExtraOptionForLongTimes(t *testing.T) {
+func TestLongRetryNeedsNoExtraOption(t *testing.T) {
 	t.Parallel()
 	_, base := start(t, Options{Backend: newNode(t), VirtualClock: true})
 	m := manager{t, base}
@@ -128,10 +133,6 @@ func TestRaisedTopicNeedsNoExtraOptionForLongTimes(t *testing.T) {
 		}
 		return call(t, "PATCH", lease(base, "t", "g", got.ReceiptHandle), []byte(`{"visibilityTimeoutSeconds":7200}`))
 	}
-	sendMessage(t, base, "t", []byte("now"))
-	expect(t, retryLater(receiveAfter(time.Second, 200)), 400, "invalid_body")
-
-	m.do(200, "PUT", "/v1/topics/t", `{"retentionMaxSeconds":31622400}`, nil)
 	sendMessage(t, base, "t", []byte("later"), wire.HeaderDelay, inDays(90))
 	receiveAfter(90*oneDay-time.Hour, 204)
 	expect(t, retryLater(receiveAfter(time.Hour, 200)), 200, "")
@@ -159,7 +160,6 @@ func TestLongDelayKeepsItsRetentionBeforeFinalizing(t *testing.T) {
 	t.Parallel()
 	spy := retentionSpy{atLevel{newNode(t), feature.Level9}, make(chan time.Duration, 1)}
 	_, base := start(t, Options{Backend: spy})
-	manager{t, base}.do(200, "PUT", "/v1/topics/t", `{"retentionMaxSeconds":31622400}`, nil)
 	sendMessage(t, base, "t", []byte("later"), wire.HeaderDelay, inDays(30))
 	if got := <-spy.retentions; got != 31*oneDay {
 		t.Errorf("the retention is %v", got)

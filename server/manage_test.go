@@ -74,13 +74,13 @@ func TestManageTopics(t *testing.T) {
 	m.do(404, "PATCH", "/v1/topics/orders", `{"paused":true}`, nil)
 	m.do(404, "POST", "/v1/topics/orders/pause", "", nil)
 	var topic wire.Topic
-	m.do(200, "PUT", "/v1/topics/orders", `{"retentionDefaultSeconds":3600,"depthMax":3}`, &topic)
+	m.do(200, "PUT", "/v1/topics/orders", `{"retentionDefaultSeconds":3600,"retentionMaxSeconds":7200,"depthMax":3}`, &topic)
 	if topic.Settings.RetentionDefaultSeconds != 3600 || topic.Settings.DepthMax != 3 || topic.Name != "orders" || topic.Settings.Paused {
 		t.Errorf("topic %+v", topic)
 	}
 	var retention wire.TopicRetention
 	m.do(200, "GET", "/v1/topics/orders/retention", "", &retention)
-	if retention != (wire.TopicRetention{RetentionDefaultSeconds: 3600}) {
+	if retention != (wire.TopicRetention{RetentionDefaultSeconds: 3600, RetentionMaxSeconds: 7200}) {
 		t.Errorf("retention %+v", retention)
 	}
 	m.do(200, "PATCH", "/v1/topics/orders", `{"messageBytesMax":5}`, &topic)

@@ -297,7 +297,7 @@ components:
       schema: {type: integer, minimum: 60, maximum: 31622400}
       description: >-
         How long the message is kept, counted from the send; by default the topic's setting, or else a day. The topic's
-        retentionMaxSeconds caps it, and must be raised for more than 604800.
+        retentionMaxSeconds caps it, counted from when the message is due. A gateway takes at most 604800.
     delay:
       name: Vqs-Delay-Seconds
       in: header
@@ -504,7 +504,7 @@ components:
           type: integer
           minimum: 0
           maximum: 31622400
-          description: The lease ends this long from now, at most 3600. With release, the delay before the redelivery. In a topic with a raised retentionMaxSeconds, more than 3600 implies release.
+          description: The lease ends this long from now, at most 3600. With release, the delay before the redelivery. More than 3600 implies release, and a gateway refuses it.
         release: &release {type: boolean, default: false, description: Ends the lease now.}
         reason: &reason {type: string, maxLength: 1024, description: "With release, becomes the message's last error. At most 1024 bytes."}
     Leases:

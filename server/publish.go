@@ -20,7 +20,7 @@ func (x *exchange) send() *errs.Error {
 		return e
 	}
 	msg, require := head.msg, head.require
-	e = (&longTimes{x: x}).check(&msg)
+	e = x.checkLongTimes(&msg)
 	if e == nil {
 		e = x.checkDebounce(&msg)
 	}

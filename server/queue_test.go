@@ -675,7 +675,7 @@ func TestManyLeases(t *testing.T) {
 		{"acknowledge", `{}`}, {"acknowledge", `{"receiptHandles":[]}`}, {"acknowledge", `{"receiptHandles":"x"}`}, {"acknowledge", `[]`},
 		{"acknowledge", "{" + handles(append(first, "x")...) + "}"}, {"acknowledge", `{"visibilityTimeoutSeconds":1,` + handles("x") + "}"},
 		{"acknowledge", `{"receipts":[],` + handles("x") + "}"},
-		{"extend", "{" + handles("x") + "}"}, {"extend", `{"visibilityTimeoutSeconds":3601,` + handles("x") + "}"},
+		{"extend", "{" + handles("x") + "}"}, {"extend", `{"visibilityTimeoutSeconds":31622401,` + handles("x") + "}"},
 		{"extend", `{"visibilityTimeoutSeconds":-1,` + handles("x") + "}"}, {"extend", `{"visibilityTimeoutSeconds":1,"reason":"x",` + handles("x") + "}"},
 	} {
 		expect(t, call(t, "POST", group+"/"+bad.call, []byte(bad.body), "Content-Type", wire.MediaJSON), 400, "invalid_body")

@@ -266,14 +266,13 @@ type visibilityChange struct {
 // command checks the range of the change and returns its command, without receipts.
 func (in visibilityChange) command(x *exchange) (proto.Settle, *errs.Error) {
 	s := proto.Settle{Op: proto.Extend, Visibility: time.Duration(in.seconds) * time.Second, Reason: in.reason}
-	times := longTimes{x: x}
 	switch {
 	case in.seconds < 0, in.seconds > raisedMax:
 		return s, badVisibility()
-	// No lease is that long, so this is the SDK's request for a later retry.
-	case in.seconds > visibilityMax && !in.release && !times.raised():
-		return s, cmp.Or(times.failure, badVisibility())
+	case in.seconds > visibilityMax && !in.release && x.Cluster == nil:
+		return s, errs.New(errs.InvalidBody, "visibilityTimeoutSeconds must be a whole number from 0 to %d at a gateway", visibilityMax)
 	case in.seconds > visibilityMax:
+		// No lease is that long, so even without "release" this is the SDK's request for a later retry.
 		// Unlike a shorter release, this one is refused if the message would expire before its redelivery.
 		s.Op = proto.Postpone
 		return s, x.NeedCluster("a release for more than an hour")
@@ -284,7 +283,7 @@ func (in visibilityChange) command(x *exchange) (proto.Settle, *errs.Error) {
 }
 
 func badVisibility() *errs.Error {
-	return errs.New(errs.InvalidBody, `visibilityTimeoutSeconds must be a whole number from 0 to %d, or to %d with "release": true or in a topic whose retentionMaxSeconds is raised`, visibilityMax, raisedMax)
+	return errs.New(errs.InvalidBody, "visibilityTimeoutSeconds must be a whole number from 0 to %d", raisedMax)
 }
 
 // parseExtend parses {"visibilityTimeoutSeconds": n, "release": bool, "reason": text}; the last two are optional. It ignores unknown

@@ -75,6 +75,8 @@ type Rules struct {
 	ProvesCulprits        bool // expired leases are counted beyond two and reported, and a suspect's lease can be an offer
 	ForgivesInterruptions bool // a delivery that a worker's stop has ended is handed off, a few times
 	DisksLimitUndelivered bool // by default the free space, not a fixed size, limits dead letters that were never delivered
+	MaximumCountsFromDue  bool // the topic's promise to delete counts from when a message is due, not from its publish
+	KeepsForFirstGroup    bool // what expires in a topic without a group becomes a dead letter of its first group
 }
 
 // RulesOf returns the rules of a level. The caller must not change them.
@@ -144,5 +146,7 @@ func resolve(level int) Rules {
 		ProvesCulprits:        level >= Level11,
 		ForgivesInterruptions: level >= Level11,
 		DisksLimitUndelivered: level >= Level11,
+		MaximumCountsFromDue:  level >= Level11,
+		KeepsForFirstGroup:    level >= Level11,
 	}
 }

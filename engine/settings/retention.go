@@ -13,7 +13,7 @@ import (
 //
 // A delay above the result is not allowed.
 func Retention(level uint32, t *Topic, named, usual, delay time.Duration) time.Duration {
-	retention := cmp.Or(named, t.RetentionDefault, usual)
+	retention, most := cmp.Or(named, t.RetentionDefault, usual), t.RetentionMax
 	switch {
 	case named > 0 || retention == 0:
 	case level >= feature.Level10:
@@ -21,8 +21,11 @@ func Retention(level uint32, t *Topic, named, usual, delay time.Duration) time.D
 	case level >= feature.Level7:
 		retention = max(retention, delay+min(retention, time.Hour))
 	}
-	if t.RetentionMax > 0 && (retention == 0 || retention > t.RetentionMax) {
-		retention = t.RetentionMax
+	if level >= feature.Level11 && most > 0 && delay <= most {
+		most += delay // the maximum counts from when the message is due
+	}
+	if most > 0 && (retention == 0 || retention > most) {
+		retention = most
 	}
 	if level >= feature.Level10 && delay > 0 && delay <= retention {
 		return max(retention, delay+limits.RetentionAfterDelay)

@@ -14,11 +14,24 @@ func CheckTopic(old, t *Topic) error {
 	switch {
 	case t.RetentionMax > 0 && t.RetentionDefault > t.RetentionMax:
 		return errors.New("retentionDefaultSeconds is above retentionMaxSeconds")
-	case t.RetentionMax == 0 && t.RetentionDefault > limits.RetentionMax && (t.RetentionDefault != old.RetentionDefault || old.RetentionMax != 0):
-		// TERCET SETSTREAM can leave a topic in this state, and its other settings must stay changeable.
-		return fmt.Errorf("a retentionDefaultSeconds above %d needs a retentionMaxSeconds that is at least as high", limits.RetentionMax/time.Second)
+	case NeedsMaximum(old, t):
+		return MissingMaximum(t.RetentionDefault, "retentionMaxSeconds (--retention-max)")
 	}
 	return nil
+}
+
+// NeedsMaximum reports whether a change newly sets a default retention so short that it reads like a promise to delete,
+// which only a maximum is.
+func NeedsMaximum(old, t *Topic) bool {
+	return t.RetentionMax == 0 && t.RetentionDefault != old.RetentionDefault && t.RetentionDefault > 0 &&
+		t.RetentionDefault < limits.RetentionDefault
+}
+
+// MissingMaximum is the error for NeedsMaximum. name is what the user calls the maximum.
+func MissingMaximum(retention time.Duration, name string) error {
+	return fmt.Errorf("a default retention below a day needs %s, because dead letters outlive it: "+
+		"set that to %d seconds to delete them with their messages, or to %d to keep them for up to a week",
+		name, retention/time.Second, limits.RetentionMax/time.Second)
 }
 
 // CheckGroup checks the rules between a group's settings, when they change from old to g.

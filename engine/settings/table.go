@@ -19,8 +19,8 @@ const (
 var Topics = Table{
 	{Name: "retentionDefaultSeconds", Type: Seconds, Min: retentionMin, Max: retentionMax, Default: "1 day", Flag: "retention", Valkey: "retention", ValkeyMax: StreamRetentionMax,
 		Label: "Default retention", Help: "retention of messages that set none", field: "RetentionDefault", mask: OnlyRetentionDefault},
-	{Name: "retentionMaxSeconds", Type: Seconds, Min: retentionMin, Max: retentionMax, Default: "7 days over HTTP", Flag: "retention-max", Valkey: "retentionmax", ValkeyMax: StreamRetentionMax,
-		Label: "Maximum retention", Help: "maximum retention and delay, up to 366 days; longer retentions are reduced to it", field: "RetentionMax", mask: OnlyRetentionMax},
+	{Name: "retentionMaxSeconds", Type: Seconds, Min: retentionMin, Max: retentionMax, Default: "none", Flag: "retention-max", Valkey: "retentionmax", ValkeyMax: StreamRetentionMax,
+		Label: "Maximum retention", Help: "delete each message this long after it is due, dead letters included; also the longest delay", field: "RetentionMax", mask: OnlyRetentionMax},
 	{Name: "depthMax", Type: Count, Max: math.MaxUint64, Default: "no limit", Flag: "depth-max", Valkey: "maxentries", ValkeyMax: 1 << 53,
 		Label: "Maximum depth", Help: "maximum number of messages in the topic; publishes beyond it are refused", field: "DepthMax", mask: OnlyDepthMax},
 	{Name: "messageBytesMax", Type: Bytes, Max: limits.LargeMessageBytesMax, Default: "100 MiB", Flag: "message-bytes-max", Valkey: "maxbytes",

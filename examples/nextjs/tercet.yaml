@@ -5,8 +5,6 @@
 source: "tercet-example-nextjs"
 topics:
   - name: orders
-    # A message can be delayed for up to a year. By default the limit is seven days.
-    retentionMaxSeconds: 31622400
 vercel:
   - file: tercet.triggers.json
     app: {env: APP_URL}

@@ -1,7 +1,7 @@
 source: shop
 topics:
   - {name: orders, retentionDefaultSeconds: 604800}
-  - {name: emails, retentionDefaultSeconds: 604800, retentionMaxSeconds: 31622400}
+  - {name: emails, retentionDefaultSeconds: 604800}
 groups:
   - {topic: orders, name: process-order, maxDeliveries: 32}
   - {topic: emails, name: send-email, maxDeliveries: 10}

@@ -45,15 +45,15 @@ const (
 const (
 	// RetentionMin is the shortest retention of a message.
 	RetentionMin = 60 * time.Second
-	// RetentionMax is the longest retention of a message, unless its topic's retentionMaxSeconds is higher.
+	// RetentionMax is the longest retention in Vercel Queues, and at a gateway.
 	RetentionMax = 7 * 24 * time.Hour
-	// RaisedRetentionMax bounds a topic's retentionMaxSeconds, and thus every delay of a publish or a release.
+	// RaisedRetentionMax bounds a cluster's retentions, and every delay of a publish or a release.
 	RaisedRetentionMax = 366 * 24 * time.Hour
 	// RetentionDefault is the default retention.
 	RetentionDefault = 24 * time.Hour
 	// RetentionAfterDelay is the least time for which a delayed message is kept after it is due.
 	RetentionAfterDelay = time.Minute
-	// DelayMax bounds a message's delay over HTTP, unless its topic's retentionMaxSeconds is higher, and a group's initial delay.
+	// DelayMax bounds a message's delay at a gateway, and a group's initial delay.
 	DelayMax = 7 * 24 * time.Hour
 	// VisibilityMax bounds a lease or an extension, counted from the request.
 	VisibilityMax = time.Hour

@@ -84,7 +84,7 @@ func TestDiagnose(t *testing.T) {
 		{from: "success_timestamp_seconds 0", to: "success_timestamp_seconds 1799640000", want: "warn backup", says: "100 hours"},
 		{from: "index 90000", to: "index 10", want: "warn lag", says: "n2 is 89990"},
 		{from: "5e10", to: "1.5e9", want: "warn disk", says: "n2 has 1.4 GiB"},
-		{from: "5e10", to: "9e8", want: "fail disk", says: "refused"},
+		{from: "5e10", to: "9e8", want: "fail disk", says: "cannot store"},
 		{from: "5e10", to: "5e10\ntercet_memory_held_bytes 3e8\ntercet_memory_threshold_bytes 3.2e8", want: "warn nodes", says: "holds 286 MiB of memory, and from 305 MiB"},
 		{from: "5e10", to: "5e10\n" + `tercet_memory_wait_seconds{holder="Valkey client 10.0.0.7:4000"} 9`, want: "warn nodes", says: "9s for memory held by Valkey client 10.0.0.7:4000"},
 		{from: "seconds 0.002", to: "seconds 0.4", want: "warn fsync", says: "n2 takes 400ms"},

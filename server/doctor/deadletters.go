@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"tercet.dev/tercet/engine/proto/inventory"
 	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/server/wire"
@@ -18,6 +19,10 @@ func checkDeadLetters(f *Facts, report report) string {
 		return cmp.Or(cmp.Compare(cmp.Or(a.ParkedExpiresAt, never), cmp.Or(b.ParkedExpiresAt, never)),
 			cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Name, b.Name))
 	})
+	for _, topic := range f.RaisedMaxima {
+		report(Warning, fmt.Sprintf("topic %q has a retentionMaxSeconds above a week, at which its messages and dead letters are deleted", topic),
+			"if you set it only to allow long times, remove it from the manifest or run "+shell.Code("tercet topic set %s --retention-max 0", topic))
+	}
 	ok := "none"
 	for _, g := range f.ParkedGroups {
 		if f.isOutbox(g.Topic) { // checkRegions reports these
@@ -28,11 +33,15 @@ func checkDeadLetters(f *Facts, report report) string {
 		if g.Parked == 1 {
 			count = "1 dead letter"
 		}
-		message := fmt.Sprintf("group %q of topic %q has %s", name, g.Topic, count)
 		if at, err := time.Parse(time.RFC3339, g.ParkedExpiresAt); err == nil {
-			message += fmt.Sprintf("; the first is deleted in %s, at %s", roughly(at.Sub(f.date())), at.Format(time.RFC3339))
+			count += fmt.Sprintf("; the first is deleted in %s, at %s", roughly(at.Sub(f.date())), at.Format(time.RFC3339))
 		}
-		report(Warning, message, fmt.Sprintf("fix the errors in %s, then run %s, or drop the messages",
+		if g.Name == inventory.UnroutedGroup {
+			report(Warning, fmt.Sprintf("topic %q has no consumer group, and %s", g.Topic, count),
+				"start its consumer and redrive them, or correct the name in its publisher and run "+shell.Code("tercet topic delete %s", g.Topic))
+			continue
+		}
+		report(Warning, fmt.Sprintf("group %q of topic %q has %s", name, g.Topic, count), fmt.Sprintf("fix the errors in %s, then run %s, or drop the messages",
 			shell.Code("tercet parked list %s %s", g.Topic, name), shell.Code("tercet parked redrive %s %s --all", g.Topic, name)))
 	}
 	if f.GroupsErr != nil {

@@ -35,6 +35,8 @@ type Facts struct {
 	LossyGroups []wire.Group
 	// ParkedGroups are the groups that have dead letters.
 	ParkedGroups []wire.Group
+	// RaisedMaxima names the topics whose maximum retention was probably set to allow long times, which need none.
+	RaisedMaxima []string
 	// Unread are the topics and old groups whose messages nobody asks for.
 	Unread []Unread
 	// UnreadIncomplete is set if that search ended early.

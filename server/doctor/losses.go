@@ -43,8 +43,9 @@ func checkLosses(f *Facts, report report) string {
 				g.Name, g.Topic, g.ParkedUndeliveredPercent),
 				"repair the consumer and run "+shell.Code("tercet parked redrive %s %s --all", g.Topic, g.Name)+", or make room: grow the disks, or raise parkedUndeliveredBytesMax if it is set")
 		}
-		if g.Name == inventory.UnroutedGroup && g.LostByReason["expired"] > 0 {
-			report(Warning, fmt.Sprintf("topic %q has no consumer group, and has lost %d of its messages", g.Topic, g.LostByReason["expired"]),
+		lost := g.LostByReason["expired"] + g.LostByReason["dead_letter_expired"]
+		if g.Name == inventory.UnroutedGroup && lost > 0 {
+			report(Warning, fmt.Sprintf("topic %q has no consumer group, and has lost %d of its messages", g.Topic, lost),
 				"correct the name in its publisher and run "+shell.Code("tercet topic delete %s", g.Topic)+", or start its consumer")
 			continue
 		}

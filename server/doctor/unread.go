@@ -12,6 +12,7 @@ import (
 
 	"tercet.dev/tercet/engine/proto/inventory"
 	"tercet.dev/tercet/internal/input/shell"
+	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
 )
@@ -41,7 +42,8 @@ type Unread struct {
 func (f *Facts) gatherUnread(ctx context.Context, c *api.Client, stuckAfter time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, unreadTimeout)
 	defer cancel()
-	f.LossyGroups = slices.DeleteFunc(f.LossyGroups, func(g wire.Group) bool { return g.Name == inventory.UnroutedGroup && f.isRead(ctx, c, g.Topic) })
+	read := func(g wire.Group) bool { return g.Name == inventory.UnroutedGroup && f.isRead(ctx, c, g.Topic) }
+	f.LossyGroups, f.ParkedGroups = slices.DeleteFunc(f.LossyGroups, read), slices.DeleteFunc(f.ParkedGroups, read)
 	var candidates []Unread
 	for _, g := range f.OldGroups {
 		if g.Ready > 0 && g.SubscriptionSettings == nil { // the planner reports on pushed groups
@@ -78,10 +80,13 @@ func (f *Facts) isRead(ctx context.Context, c *api.Client, topic string) bool {
 
 var httpName = regexp.MustCompile(`^[\w-]+$`)
 
-// topicsWithoutGroups prefers the names that HTTP allows, because entries of XADD rarely expire.
+// topicsWithoutGroups prefers the names that HTTP allows, because entries of XADD rarely expire. It also sets RaisedMaxima.
 func (f *Facts) topicsWithoutGroups(ctx context.Context, c *api.Client) []Unread {
 	var topics, streams []Unread
 	err := eachTopic(ctx, c, func(t wire.Topic) {
+		if t.Settings.RetentionMaxSeconds > int64(limits.RetentionMax.Seconds()) && httpName.MatchString(t.Name) && len(f.RaisedMaxima) < unreadFindingsMax {
+			f.RaisedMaxima = append(f.RaisedMaxima, t.Name)
+		}
 		list := &streams
 		if httpName.MatchString(t.Name) {
 			list = &topics

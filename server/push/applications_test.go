@@ -66,9 +66,9 @@ func TestTopicWithoutAGroupCountsAnApplicationsLosses(t *testing.T) {
 	if _, err := apply(t.Context(), r.node, &proto.GroupSet{Topic: "mail", Group: inventory.UnroutedGroup, Create: true}); !missing(err) {
 		t.Errorf("a late creation: %v", err)
 	}
-	check("mail", "g: 1 ready, 0 lost")
+	check("mail", "g: 1 ready, 1 lost")
 	r.advance(24 * time.Hour)
-	check("mail", "g: 0 ready, 1 lost")
+	check("mail", "g: 0 ready, 2 lost")
 }
 
 func TestTopicWithoutAGroupIsFoundOnTheRealClock(t *testing.T) {

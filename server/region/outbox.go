@@ -110,9 +110,11 @@ func unwrap(d *proto.Delivery, age time.Duration, set func(name, value string)) 
 // thus due and deleted when it would have been, rounded up to whole seconds. The error is message_not_found if that has passed.
 func (*Router) Backdate(m proto.NewMessage, age time.Duration, topic *proto.TopicSettings) (proto.NewMessage, *errs.Error) {
 	retention := settings.Retention(feature.Max, topic, m.Retention, limits.RetentionDefault, m.Delay)
-	promised := cmp.Or(topic.RetentionMax, math.MaxInt64)
+	promised := time.Duration(math.MaxInt64)
 	if m.Retention > 0 {
 		promised = retention
+	} else if topic.RetentionMax > 0 {
+		promised = m.Delay + topic.RetentionMax
 	}
 	age = age.Truncate(time.Second)
 	left := max(promised, retention) - age

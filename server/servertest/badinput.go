@@ -104,8 +104,8 @@ func rows() []row {
 		other              []string
 		bad                []string
 	}{
-		{wire.HeaderRetention, sendPath, "x", nil, []string{"0", "59", "604801"}},
-		{wire.HeaderDelay, sendPath, "x", nil, []string{"604801"}},
+		{wire.HeaderRetention, sendPath, "x", nil, []string{"0", "59", "31622401"}},
+		{wire.HeaderDelay, sendPath, "x", nil, []string{"31622401"}},
 		{wire.HeaderMaxMessages, receivePath, "", []string{accept}, []string{"0", "11"}},
 		{wire.HeaderVisibility, receivePath, "", []string{accept}, []string{"3601"}},
 		{wire.HeaderMaxConcurrency, receivePath, "", []string{accept}, []string{"0"}},
@@ -241,7 +241,7 @@ func rows() []row {
 		"nothing": "", "no object": "30", "array": "[30]", "null": "null", "absent": "{}", "other member": `{"seconds":30}`,
 		"string": `{"visibilityTimeoutSeconds":"30"}`, "fraction": `{"visibilityTimeoutSeconds":30.5}`, "zero fraction": `{"visibilityTimeoutSeconds":30.0}`,
 		"exponent": `{"visibilityTimeoutSeconds":3e1}`, "huge": `{"visibilityTimeoutSeconds":1e400}`, "negative": `{"visibilityTimeoutSeconds":-1}`, "minus zero": `{"visibilityTimeoutSeconds":-0}`,
-		"above": `{"visibilityTimeoutSeconds":3601}`, "2^64": `{"visibilityTimeoutSeconds":18446744073709551616}`, "NaN": `{"visibilityTimeoutSeconds":NaN}`,
+		"above": `{"visibilityTimeoutSeconds":31622401}`, "2^64": `{"visibilityTimeoutSeconds":18446744073709551616}`, "NaN": `{"visibilityTimeoutSeconds":NaN}`,
 		"leading zero": `{"visibilityTimeoutSeconds":030}`, "true": `{"visibilityTimeoutSeconds":true}`, "null value": `{"visibilityTimeoutSeconds":null}`,
 		"twice": `{"visibilityTimeoutSeconds":30,"visibilityTimeoutSeconds":30}`, "trailing": `{"visibilityTimeoutSeconds":30}x`, "two objects": `{"visibilityTimeoutSeconds":30}{}`,
 		"trailing comma": `{"visibilityTimeoutSeconds":30,}`, "single quotes": `{'visibilityTimeoutSeconds':30}`, "comment": `{"visibilityTimeoutSeconds":30/**/}`,

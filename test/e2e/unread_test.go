@@ -31,7 +31,7 @@ func TestDoctorFindsUnreadMessages(t *testing.T) {
 		return p.Log()
 	}
 
-	run("", "topic", "create", "app:events/1", "--retention", "1h")
+	run("", "topic", "create", "app:events/1", "--retention", "1h", "--retention-max", "1h")
 	for _, topic := range []string{"oders", "feed", "audit"} {
 		publish(t, cl, topic, []byte("x"))
 	}

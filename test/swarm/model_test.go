@@ -172,8 +172,10 @@ func (t *model) add(x args, fallback time.Duration) *message {
 		for _, most := range t.config.values("retentionMaxSeconds") {
 			retention := min(cmp.Or(seconds(x.int("retention")), seconds(usual), fallback), cmp.Or(seconds(most), forever))
 			m.shortest, m.longest = min(m.shortest, retention), max(m.longest, retention)
-			if !x.has("retention") { // a default retention counts from the end of the delay
-				m.longest = max(m.longest, min(m.delay+retention, cmp.Or(seconds(most), forever)))
+			if x.has("retention") { // the maximum counts from the end of the delay
+				m.longest = max(m.longest, min(seconds(x.int("retention")), m.delay+retention))
+			} else { // and so does a default retention
+				m.longest = max(m.longest, m.delay+retention)
 			}
 		}
 	}

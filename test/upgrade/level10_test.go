@@ -46,7 +46,7 @@ func (d *dataset) populateLevel10(s *session) {
 		s.call("POST /v1/clock/advance", `{"seconds":31,"waitSeconds":0}`)
 	}
 
-	s.call(x("PUT /v1/topics/$unread"), `{"retentionDefaultSeconds":60}`)
+	s.call(x("PUT /v1/topics/$unread"), `{"retentionDefaultSeconds":60,"retentionMaxSeconds":604800}`)
 	s.call(x("PUT /v1/topics/$unread/groups/g"), `{}`)
 	s.call(x("PUT /v1/topics/$unread/groups/off"), `{"settings":{"park":false}}`)
 	s.publish(x("$unread"), "never delivered")

@@ -39,7 +39,7 @@ var changedRules = map[string][]string{
 		publishTo + "refused", waitShort, publishTo + "m",
 	},
 	"outlived": {
-		"PUT " + topicPath + ` {"retentionDefaultSeconds":60}`, "XADD $topic DELAY 7200 * f v",
+		"PUT " + topicPath + ` {"retentionDefaultSeconds":60,"retentionMaxSeconds":604800}`, "XADD $topic DELAY 7200 * f v",
 		publishTo + "Vqs-Delay-Seconds=7200 m", publishTo + "Vqs-Delay-Seconds=60 m",
 	},
 	"limited": {
@@ -55,7 +55,7 @@ var changedRules = map[string][]string{
 		"XREADGROUP GROUP g bob COUNT 2 CLAIM 0 STREAMS $topic >", "XNACK $topic g FATAL IDS 1 5-1",
 	},
 	"unread": { // a default retention, in a group without settings
-		"PUT " + topicPath + ` {"retentionDefaultSeconds":60}`, "PUT " + groupPath + " {}", publishTo + "m",
+		"PUT " + topicPath + ` {"retentionDefaultSeconds":60,"retentionMaxSeconds":604800}`, "PUT " + groupPath + " {}", publishTo + "m",
 		publishTo + "Vqs-Delay-Seconds=20 m", waitShort, "POST " + groupPath + `/parked/redrive {"all":true}`, receiveOne,
 	},
 	"groupless": {publishTo + "Vqs-Retention-Seconds=60 m", waitShort, publishTo + "m", "SET $topic v"},

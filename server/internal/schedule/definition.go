@@ -3,7 +3,6 @@ package schedule
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"encoding/json"
 	"maps"
 	"net/http"
@@ -15,7 +14,6 @@ import (
 	"unicode"
 
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server"
@@ -88,22 +86,6 @@ func define(c *server.Call, spec *wire.ScheduleSpec) (definition, error) {
 		}
 	}
 	return d, nil
-}
-
-// checkRetention refuses a retention above the protocol's limit unless the topic has raised that limit, as a send does.
-func (d *definition) checkRetention(ctx context.Context, b Backend) error {
-	const usualMax = int64(limits.RetentionMax / time.Second)
-	if d.RetentionSeconds <= usualMax {
-		return nil
-	}
-	t, err := query.Read(ctx, b, query.Topic{Name: d.Topic})
-	if err != nil && errs.CodeOf(err) != errs.TopicNotFound {
-		return err
-	}
-	if t.Settings.RetentionMax <= limits.RetentionMax {
-		return errs.New(errs.InvalidBody, "retentionSeconds above %d needs a topic whose retentionMaxSeconds is raised", usualMax)
-	}
-	return nil
 }
 
 // defineHeaders validates application headers, and returns them with names in lower case.

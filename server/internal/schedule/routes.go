@@ -162,9 +162,6 @@ func (s *Scheduler) servePut(c *server.Call) (int, any, error) {
 		return 0, nil, errs.New(errs.BadRequest, "dryRun must be true or false")
 	}
 	d, err := define(c, &spec)
-	if err == nil {
-		err = d.checkRetention(c.Context(), s.backend)
-	}
 	if s.checkTopic != nil && err == nil {
 		err = s.checkTopic(d.Topic)
 	}

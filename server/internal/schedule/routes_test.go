@@ -14,7 +14,6 @@ import (
 
 	"go.yaml.in/yaml/v4"
 
-	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server"
@@ -61,8 +60,6 @@ func TestChanges(t *testing.T) {
 	r.expect("s", "01 04")
 
 	const month = 30 * 24 * time.Hour
-	_, err = propose(ctx, r.node, &proto.TopicSet{Topic: "manual", Create: true, Settings: &proto.TopicSettings{RetentionMax: month}})
-	r.check(err)
 	r.put("manual", wire.ScheduleSpec{Paused: new(true), DeploymentID: "dpl_1", RetentionSeconds: int64(month.Seconds())})
 	run, err := r.RunSchedule(ctx, "manual")
 	r.check(err)
@@ -98,7 +95,6 @@ func TestInvalidSpecs(t *testing.T) {
 		{"deploymentId", errs.InvalidBody, func(s *wire.ScheduleSpec) { s.DeploymentID = "a b" }},
 		{"retentionSeconds", errs.InvalidBody, func(s *wire.ScheduleSpec) { s.RetentionSeconds = -1 }},
 		{"retentionSeconds", errs.InvalidBody, func(s *wire.ScheduleSpec) { s.RetentionSeconds = 1 << 40 }},
-		{"retentionMaxSeconds", errs.InvalidBody, func(s *wire.ScheduleSpec) { s.RetentionSeconds = 8 * 86400 }},
 		{"source", errs.InvalidBody, func(s *wire.ScheduleSpec) { s.Source = "\x1b[2J" }},
 		{"headers", errs.InvalidBody, oneHeader("X-A", "1\r\nX-B: 2")},
 		{"headers", errs.InvalidBody, oneHeader("X A", "1")},

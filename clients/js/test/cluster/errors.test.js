@@ -74,10 +74,10 @@ test("a batch of outbox rows is refused as a whole", (t) => forEachCode(t, (row)
 }));
 
 test("the cluster's hint reaches a lone send and a batch", async () => {
-  const options = { delaySeconds: 8 * 86_400 };
-  await assert.rejects(newTopic().send(1, options), { hint: /retentionMaxSeconds/ });
+  const options = { delaySeconds: 400 * 86_400 };
+  await assert.rejects(newTopic().send(1, options), { hint: /docs\/http/ });
   const { results } = await newTopic().sendBatch([{ payload: 1 }, { payload: 2, ...options }]).catch((error) => error);
-  assert.match(results[1].hint, /retentionMaxSeconds/);
+  assert.match(results[1].hint, /docs\/http/);
 });
 
 function outboxRows(count) {

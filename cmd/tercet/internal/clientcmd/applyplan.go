@@ -3,16 +3,12 @@ package clientcmd
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"tercet.dev/tercet/engine/settings"
-	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/routefile"
-	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/push"
 	"tercet.dev/tercet/server/wire"
@@ -276,7 +272,7 @@ func (p *planner) planSchedules(ctx context.Context) ([]scheduleChange, error) {
 				return nil, err
 			}
 		}
-		s, err := p.trySchedule(ctx, c)
+		s, err := p.cl.PutSchedule(ctx, c.Schedule, c.spec, true)
 		if err != nil {
 			return nil, c.item.errorf("%w", err)
 		}
@@ -292,18 +288,4 @@ func (p *planner) planSchedules(ctx context.Context) ([]scheduleChange, error) {
 		}
 	}
 	return plan, nil
-}
-
-// trySchedule makes a dry run. It leaves out a retention that only the manifest's change to the topic
-// allows.
-func (p *planner) trySchedule(ctx context.Context, c *scheduleChange) (wire.Schedule, error) {
-	spec := c.spec
-	s, err := p.cl.PutSchedule(ctx, c.Schedule, spec, true)
-	t := p.planned(spec.Topic, "")
-	if errors.Is(err, errs.Of(errs.InvalidBody)) && t != nil &&
-		spec.RetentionSeconds > int64(limits.RetentionMax/time.Second) && spec.RetentionSeconds <= int64(t.topic.RetentionMax/time.Second) {
-		spec.RetentionSeconds = 0
-		return p.cl.PutSchedule(ctx, c.Schedule, spec, true)
-	}
-	return s, err
 }

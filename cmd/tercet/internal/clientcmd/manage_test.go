@@ -28,7 +28,7 @@ func TestManageCommands(t *testing.T) {
 			}
 		}
 	}
-	contains(expect(cli.ExitOK, "topic", "create", "orders", "--retention", "2h"), "settings.retentionDefaultSeconds  7200")
+	contains(expect(cli.ExitOK, "topic", "create", "orders", "--retention", "2h", "--retention-max", "7d"), "settings.retentionDefaultSeconds  7200")
 	expect(cli.ExitUsage, "topic", "set", "orders")
 	expect(cli.ExitUsage, "topic", "set", "orders", "--retention", "1500ms")
 	expect(cli.ExitUsage, "topic", "set", "orders", "--retention", "1s")

@@ -115,7 +115,7 @@ func TestManifestProblemsNameTheLineAndTheRightForm(t *testing.T) {
 		{"topics:\n- name: t\n- name: t", false, "3", "line 2"},
 		{"topics:\n- name: t*", false, "2", "prefix"},
 		{"topics:\n- name: t\n  depthMax: -1", false, "3", "negative"},
-		{"topics:\n- name: t\n  retentionDefaultSeconds: 999999", false, "3", "needs a retentionMaxSeconds"},
+		{"topics:\n- name: t\n  retentionDefaultSeconds: 900", false, "3", "needs retentionMaxSeconds"},
 	} {
 		if k.line != "" {
 			c.apply(k.manifest, "--dry-run", k.ok, "stdin:"+k.line+": ", k.want)

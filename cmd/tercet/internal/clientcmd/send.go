@@ -122,7 +122,7 @@ are added. A line whose number has changed is stored again.`,
 	o.RegisterFailover(cmd)
 	f := cmd.Flags()
 	f.StringVar(&o.contentType, "content-type", "", "media `type` of the messages (default: detect JSON and UTF-8 text)")
-	f.Var((*cli.LongDuration)(&o.retention), "retention", "how long the messages are kept, from 1m to 7d or the topic's --retention-max (default 24h)")
+	f.Var((*cli.LongDuration)(&o.retention), "retention", "how long the messages are kept, from 1m to 366d (default 24h)")
 	f.Var((*cli.LongDuration)(&o.delay), "delay", "delay before the messages can be delivered")
 	f.StringVar(&o.debounceKey, "debounce-key", "", "with --delay: replace the message with this `key` that is not due yet")
 	f.Var((*cli.LongDuration)(&o.debounceMaxWait), "debounce-max-wait", "longest wait from the first of the replaced messages (default: no limit)")

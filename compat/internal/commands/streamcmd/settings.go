@@ -161,7 +161,13 @@ func buildSetStream(parser *Parser, a [][]byte) (operation.Op, error) {
 		return fail(failure)
 	}
 	set.Only, set.Also = named.Selection()
-	return operation.Op{Command: set, Size: len(set.Topic) + 64, Format: render.OK}, nil
+	return operation.Op{Command: set, Size: len(set.Topic) + 64, Format: func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
+		if r.Code == errs.Conflict && settings.NeedsMaximum(new(settings.Topic), set.Settings) {
+			w.Error("ERR " + settings.MissingMaximum(set.Settings.RetentionDefault, "RETENTIONMAX").Error())
+		} else {
+			render.OK(w, r, a)
+		}
+	}}, nil
 }
 
 func buildGetStream(_ *Parser, a [][]byte) (operation.Op, error) {

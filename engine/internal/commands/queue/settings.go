@@ -29,6 +29,11 @@ func SetTopic(sh *shard.Shard, c *proto.TopicSet, res *proto.Result) {
 		res.Code = errs.BadRequest
 		return
 	}
+	// The server checks this for HTTP, where it can read the settings first. Cells copy any settings, with Create.
+	if s != nil && t != nil && !c.Create && sh.Store.Level >= feature.Level11 && settings.NeedsMaximum(&t.Settings, s) {
+		res.Code = errs.Conflict
+		return
+	}
 	if t == nil {
 		if !c.Create {
 			res.Code = errs.TopicNotFound

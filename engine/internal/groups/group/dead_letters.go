@@ -97,6 +97,8 @@ func (d *DeadLetters) promise(b *block.Block, i uint32) int64 {
 		return b.Expiry(i)
 	case most == 0 || !d.g.Rules().KeepsDeadLettersByDefault || b.Expiry(i) == order.Never:
 		return 0
+	case b.Refs != nil && d.g.Rules().MaximumCountsFromDue:
+		return max(b.Expiry(i), b.Ref(i).Due+most.Milliseconds())
 	default:
 		return max(b.Expiry(i), b.PublishedAt(i)+most.Milliseconds())
 	}

@@ -66,8 +66,8 @@ func (d *DeadLetters) updateParking(old *Policies) {
 		return exists
 	})
 	p.former = p.former[max(len(p.former)-formerMax, 0):]
-	// The messages of a topic without a real group are counted as lost.
-	parks := d.Enabled() && (len(after) > 0 || g.Rules().KeepsDeadLettersByDefault && g.Name != inventory.UnroutedGroup)
+	byDefault := g.Rules().KeepsDeadLettersByDefault && (g.Name != inventory.UnroutedGroup || g.Rules().KeepsForFirstGroup)
+	parks := d.Enabled() && (len(after) > 0 || byDefault)
 	if len(p.former) == 0 && !parks {
 		p = nil
 	}

@@ -48,7 +48,7 @@ func (g *Group) Seek(start *proto.Start, created bool) error {
 		return err
 	}
 	var kept unacked.Filter
-	if !created {
+	if !created || g.Unacked.Len() > 0 { // a topic's first group may have inherited some
 		kept = keptBySeek(g, start, next)
 	}
 	if g.Cleanup.MayBegin() {

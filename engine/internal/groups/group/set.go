@@ -155,8 +155,13 @@ func (gs *Set) Ensure(t *topic.Topic, name []byte, latest bool) (*Group, errs.Co
 	if len(Of(t).ByName) >= limits.GroupsPerTopicMax {
 		return nil, errs.TooManyGroups
 	}
-	gs.Unrouted.replace(t)
-	g := gs.create(t, string(name))
+	g, continued := gs.Unrouted.succeed(t, string(name))
+	if continued {
+		if latest {
+			store.MustRead(g.Seek(&proto.Start{Kind: proto.StartEnd}, true))
+		}
+		return g, errs.OK
+	}
 	if latest {
 		g.Cursors.MoveTo(t.Next())
 		g.Cursors.SetLastID(t.LastID())
@@ -172,10 +177,11 @@ func (gs *Set) Ensure(t *topic.Topic, name []byte, latest bool) (*Group, errs.Co
 
 // CreateForStream creates the group of an XGROUP CREATE command. Its name must be free.
 func (gs *Set) CreateForStream(t *topic.Topic, c *proto.StreamGroup) error {
-	gs.Unrouted.replace(t)
-	g := gs.create(t, c.Group)
+	g, continued := gs.Unrouted.succeed(t, c.Group)
 	g.Stream.valkey = true
-	gs.addNew(g)
+	if !continued {
+		gs.addNew(g)
+	}
 	gs.Topics.MarkStreamed(t)
 	defer g.Losses.recordStart()
 	return g.Stream.SetID(c)

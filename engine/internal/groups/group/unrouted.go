@@ -6,12 +6,13 @@ import (
 	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/inventory"
 	"tercet.dev/tercet/internal/errs"
 )
 
 // Unrouted gives a topic without a group inventory.UnroutedGroup just before the first of its messages expires, because
-// only a group counts losses. A Valkey stream needs no group.
+// only a group keeps dead letters and counts losses. A Valkey stream needs no group.
 type Unrouted struct {
 	gs *Set
 	// timers has the topics by UnclaimedAt, with their numbers as offsets.
@@ -29,11 +30,28 @@ func (u *Unrouted) Of(t *topic.Topic) *Group {
 	return g
 }
 
-// replace makes way for a topic's first real group, which then counts the waiting messages.
-func (u *Unrouted) replace(t *topic.Topic) {
-	if g := u.Of(t); g != nil {
-		u.gs.Drop(g)
+// succeed returns a topic's new group. The first real one continues inventory.UnroutedGroup, with its dead letters and
+// its count of losses, and continued is then set. Any other is for the caller to pass to addNew.
+func (u *Unrouted) succeed(t *topic.Topic, name string) (g *Group, continued bool) {
+	g = u.Of(t)
+	if g == nil {
+		return u.gs.create(t, name), false
 	}
+	if !g.Rules().KeepsForFirstGroup {
+		u.gs.Drop(g)
+		return u.gs.create(t, name), false
+	}
+	g.Cleanup.Finish()
+	g.Fold()
+	g.Audit().CatchUp()
+	g.Polls.wake()
+	delete(Of(t).ByName, g.Name)
+	g.Name, Of(t).ByName[name] = name, g
+	g.applySettings(new(proto.GroupSettings))
+	g.RaiseVersion()
+	g.grow(len(name))
+	u.gs.Topics.MarkMetadataChanged(t)
+	return g, true
 }
 
 // Create gives the group to a topic, unless that has one by now.

@@ -6,6 +6,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/storage/block"
 	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/proto/inventory"
 )
 
 // Upgrade migrates the groups from the rules of an earlier feature level to the current ones.
@@ -15,7 +16,7 @@ func (gs *Set) Upgrade(old *feature.Rules) {
 		if g.Unacked.Rechunk() {
 			g.grow(24 * g.Unacked.Len())
 		}
-		if !old.ParksUndelivered {
+		if !old.ParksUndelivered || g.Name == inventory.UnroutedGroup && rules.KeepsForFirstGroup && !old.KeepsForFirstGroup {
 			g.DeadLetters.updateParking(&g.Policies)
 		}
 		if rules.CountsLosses && !old.CountsLosses {

@@ -30,7 +30,11 @@ func (dq *Set) retentionFor(t *topic.Topic, run *block.RefRun, due int64) (_ blo
 	}
 	delay := time.Duration(due-run.Cluster) * time.Millisecond
 	retention := old.Duration()
-	if ahead := time.Duration(due-dq.Store.Stamp.Cluster) * time.Millisecond; !old.Named() && ahead <= cmp.Or(t.Settings.RetentionMax, limits.DelayMax) {
+	ahead, aheadMax := time.Duration(due-dq.Store.Stamp.Cluster)*time.Millisecond, limits.RaisedRetentionMax
+	if dq.Store.Level < feature.Level11 {
+		aheadMax = limits.DelayMax
+	}
+	if !old.Named() && ahead <= cmp.Or(t.Settings.RetentionMax, aheadMax) {
 		retention = max(retention, settings.Retention(dq.Store.Level, &t.Settings, 0, limits.RetentionDefault, delay))
 	}
 	return block.RetentionOf(max(retention, delay+limits.RetentionAfterDelay), old.Named()), delay <= retention

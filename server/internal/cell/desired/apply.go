@@ -77,6 +77,9 @@ func (t *Topic) setTopic(version uint64, c *proto.TopicSet) errs.Code {
 		if !settings.Topics.Accepts(feature.Max, c.Settings, c.Settings.Extra, c.Also) || !settings.ValidRetention(&s) {
 			return errs.BadRequest
 		}
+		if t.Exists() && !c.Create && settings.NeedsMaximum(new(t.TopicSettings()), &s) {
+			return errs.Conflict
+		}
 	}
 	if !t.Exists() && !c.Create {
 		return errs.TopicNotFound

@@ -98,7 +98,7 @@ describe(process.env.RELAY, () => {
       await commit(topic, [i + 1]);
       await pool.query("UPDATE tercet_outbox SET headers = headers || $1 WHERE body = $2", [headers, Buffer.from(`${i + 1}`)]);
     }
-    await commit(topic, [4], { delaySeconds: 30 * 86400 });
+    await commit(topic, [4], { delaySeconds: 400 * 86400 });
     await commit(topic, [5, "x".repeat(200_000), 6]);
     const { url } = await proxy(t, ({ body }, forward) => (body.length > 100_000 ? { status: 413 } : forward()));
     const stop = startRelay(t, { TERCET_URL: url });

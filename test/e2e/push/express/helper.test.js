@@ -121,16 +121,16 @@ test("a preview uses only its own topics", async () => {
   }
 });
 
-test("a delayed message has its default retention after it is due, where the topic allows", async () => {
+test("a delayed message has its default retention after it is due", async () => {
   for (const [settings, options, want] of [
     [null, { delaySeconds: 2 * DAY }, 3 * DAY],
     [{}, { delaySeconds: 60 }, DAY + 60],
     [{}, { delaySeconds: 60, retentionSeconds: 120 }, 120],
     [{}, { delaySeconds: 7 * DAY }, 8 * DAY],
     [{ retentionDefaultSeconds: 5 * DAY }, { delaySeconds: 60 }, 5 * DAY + 60],
-    [{ retentionMaxSeconds: 2 * DAY }, { delaySeconds: 1.5 * DAY }, 2 * DAY],
-    [{ retentionMaxSeconds: 99 * DAY }, { delaySeconds: 30 * DAY }, 31 * DAY],
-    [{ retentionMaxSeconds: 99 * DAY, retentionDefaultSeconds: 5 * DAY }, { delaySeconds: 30 * DAY }, 35 * DAY],
+    [{ retentionMaxSeconds: 2 * DAY }, { delaySeconds: 1.5 * DAY }, 2.5 * DAY],
+    [{}, { delaySeconds: 30 * DAY }, 31 * DAY],
+    [{ retentionDefaultSeconds: 5 * DAY }, { delaySeconds: 30 * DAY }, 35 * DAY],
   ]) {
     const topic = `t${++routes}`;
     if (settings) await call("PUT", `/v1/topics/${topic}`, settings);
