@@ -367,5 +367,5 @@ func ExampleNew() {
 func newTestBatch() batch {
 	x := &exchange{s: new(Server)}
 	x.W, x.Env = httptest.NewRecorder(), &request.Env{Log: hclog.NewNullLogger()}
-	return batch{server: x.s, times: longTimes{x: x, topic: new(proto.TopicSettings)}}
+	return batch{server: x.s, exchange: x}
 }
