@@ -32,6 +32,8 @@ type publishBatchers struct {
 	keep int
 	// lastShortage is the last time, in Unix seconds, that there were too few replicas.
 	lastShortage atomic.Int64
+	// unconfirmed has, by replication ID, the offset of a write that no replica confirmed in time.
+	unconfirmed sync.Map
 	// aloneAt is the last time, by monotonic, at which the only primary of the upstream had no replica, or 0.
 	aloneAt atomic.Int64
 }
@@ -151,9 +153,10 @@ type dedicated struct {
 	putBack func()
 	until   time.Time // when to reconnect; zero for never
 	used    time.Time
-	// replicas is how many the primary had at countedAt.
-	replicas  int
-	countedAt time.Time
+	// replicas and silent are the results of classifyReplicas at countedAt, when the primary was at position.
+	replicas, silent int
+	position         position
+	countedAt        time.Time
 }
 
 // pingAfterIdle is the idle time after which a connection is checked with PING before use.

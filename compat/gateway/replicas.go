@@ -16,7 +16,7 @@ import (
 // connected or confirming.
 const shortageWindow = time.Minute
 
-// replicaLagMax is the lag, in seconds, above which a replica is not counted. A primary lists a dead replica for a minute.
+// replicaLagMax is the lag, in seconds, above which a replica counts as silent. A primary lists a dead replica for a minute.
 const replicaLagMax = 5
 
 // countEvery is for how long Durability.AnyReplica relies on a count of the replicas.
@@ -51,6 +51,11 @@ func (l *publishBatchers) chooseReplicas(ctx context.Context, conn *dedicated, b
 			return errs.New(errs.ZonesUnavailable, "the upstream has %d of the %d replicas that have to confirm a message: nothing was stored",
 				conn.replicas, wanted)
 		}
+		// A failover to a silent replica would lose what the primary alone has acknowledged.
+		if anyReplica && conn.replicas == 0 && conn.silent > 0 && primary {
+			l.lastShortage.Store(time.Now().Unix())
+			return errs.New(errs.ZonesUnavailable, "the upstream lists a replica that does not confirm writes: nothing was stored")
+		}
 	}
 	for _, j := range batch {
 		if j.all {
@@ -62,13 +67,54 @@ func (l *publishBatchers) chooseReplicas(ctx context.Context, conn *dedicated, b
 	return nil
 }
 
-// replicasHaveLeft reports whether a topic's server is a primary without a healthy replica.
+// replicasHaveLeft follows a write that no replica has confirmed. It reports whether the topic's server is a primary
+// that lists none. Those that it lists count as silent until they have that write.
 func (l *publishBatchers) replicasHaveLeft(ctx context.Context, conn *dedicated, topic string) bool {
 	primary, err := l.countReplicas(ctx, conn, topic)
-	return err == nil && primary && conn.replicas == 0
+	if err != nil || !primary {
+		return false
+	}
+	if conn.replicas+conn.silent == 0 {
+		return true
+	}
+	l.unconfirmed.Store(conn.position.id, conn.position.offset)
+	l.lastShortage.Store(time.Now().Unix())
+	return false
 }
 
-// countReplicas sets conn.replicas to the healthy replicas of a topic's server, and reports whether that is a primary.
+// A position is a place in a primary's replication stream.
+type position struct {
+	id     string
+	offset int64
+}
+
+// classifyReplicas counts the replicas in the fields of INFO that can confirm writes, and those that are online but
+// silent or before an offset. One that is syncing is neither.
+func classifyReplicas(fields map[string]string, needed int64) (healthy, silent int) {
+	healthy, _ = strconv.Atoi(fields["connected_slaves"])
+	for name, about := range fields {
+		if !strings.HasPrefix(name, "slave") || !strings.Contains(about, "state=") {
+			continue
+		}
+		number := func(key string) int64 {
+			_, text, _ := strings.Cut(about, ","+key+"=")
+			text, _, _ = strings.Cut(text, ",")
+			n, _ := strconv.ParseInt(text, 10, 64)
+			return n
+		}
+		// A replica is online while it loads its copy, but has confirmed no offset. It then reports once a second.
+		loading := number("offset") == 0 && fields["master_repl_offset"] != "0"
+		switch {
+		case !strings.Contains(about, "state=online") || loading:
+			healthy--
+		case number("lag") > replicaLagMax || number("offset") < needed:
+			healthy, silent = healthy-1, silent+1
+		}
+	}
+	return healthy, silent
+}
+
+// countReplicas records in conn the replicas of a topic's server, and reports whether that is a primary.
 func (l *publishBatchers) countReplicas(ctx context.Context, conn *dedicated, topic string) (primary bool, _ error) {
 	b := conn.conn.B
 	// XLEN only pins the connection to the topic's shard.
@@ -84,20 +130,16 @@ func (l *publishBatchers) countReplicas(ctx context.Context, conn *dedicated, to
 		return false, err
 	}
 	fields := parseInfo(info)
-	connected, _ := strconv.Atoi(fields["connected_slaves"])
-	for name, about := range fields {
-		if !strings.HasPrefix(name, "slave") || !strings.Contains(about, "state=") {
-			continue
-		}
-		_, lag, _ := strings.Cut(about, ",lag=")
-		lag, _, _ = strings.Cut(lag, ",")
-		silent, _ := strconv.Atoi(lag) // the replica's lag in seconds; a healthy replica reports to its primary once a second
-		if !strings.Contains(about, "state=online") || silent > replicaLagMax {
-			connected-- // the replica is still syncing or is down, so it cannot confirm
-		}
+	conn.position.id = fields["master_replid"]
+	conn.position.offset, _ = strconv.ParseInt(fields["master_repl_offset"], 10, 64)
+	stored, _ := l.unconfirmed.Load(conn.position.id)
+	needed, _ := stored.(int64)
+	conn.replicas, conn.silent = classifyReplicas(fields, needed)
+	if conn.silent == 0 {
+		l.unconfirmed.CompareAndDelete(conn.position.id, stored)
 	}
-	conn.replicas, conn.countedAt, primary = connected, time.Now(), fields["role"] == "master"
-	if connected == 0 && primary && l.g.report.Mode == Single {
+	conn.countedAt, primary = time.Now(), fields["role"] == "master"
+	if conn.replicas+conn.silent == 0 && primary && l.g.report.Mode == Single {
 		l.aloneAt.Store(monotonic())
 	}
 	return primary, nil

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"fmt"
 	"strings"
 	"syscall"
 	"testing"
@@ -28,6 +29,20 @@ func TestPublishWaitsForAReplicaWhileOneIsConnected(t *testing.T) {
 	if status, durability := publish(); status/100 == 2 {
 		t.Errorf("acknowledged as %q, although the connected replica lacks it", durability)
 	}
+	stored := primary.Do("XLEN", "t")
+	refused := func() {
+		t.Helper()
+		if status, durability := publish(); status != 429 || primary.Do("XLEN", "t") != stored {
+			t.Fatalf("beside a silent replica: %d, %q", status, durability)
+		}
+	}
+	refused()
+	testenv.Eventually(t, "the replica's lag to grow", func() bool {
+		refused()
+		return strings.Contains(primary.Do("INFO", "replication"), fmt.Sprint("lag=", replicaLagMax+2))
+	})
+	replica.Process().Signal(syscall.SIGCONT)
+	testenv.Eventually(t, "the replica to confirm again", func() bool { _, durability := publish(); return durability == "replicas=1" })
 
 	replica.Kill()
 	testenv.Eventually(t, "the replica to leave", func() bool {
@@ -35,6 +50,20 @@ func TestPublishWaitsForAReplicaWhileOneIsConnected(t *testing.T) {
 	})
 	if status, durability := publish(); status/100 != 2 || durability != "memory" {
 		t.Errorf("after the replica has left: %d, %q", status, durability)
+	}
+}
+
+func TestSyncingReplicasAreNotSilent(t *testing.T) {
+	healthy, silent := classifyReplicas(map[string]string{
+		"connected_slaves": "5", "master_repl_offset": "900",
+		"slave0": "ip=a,port=1,state=wait_bgsave,offset=0,lag=70",
+		"slave1": "ip=b,port=1,state=online,offset=0,lag=70",
+		"slave2": "ip=c,port=1,state=online,offset=800,lag=9,type=replica",
+		"slave3": "ip=d,port=1,state=online,offset=400,lag=0",
+		"slave4": "ip=e,port=1,state=online,offset=500,lag=1",
+	}, 500)
+	if healthy != 1 || silent != 2 {
+		t.Errorf("%d healthy and %d silent", healthy, silent)
 	}
 }
 
