@@ -1,14 +1,17 @@
 package raft
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
+	"sync"
 	"time"
 
 	hraft "github.com/hashicorp/raft"
 
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/peer"
 )
@@ -65,15 +68,56 @@ func (n *Node) bootstrapAlone(ctx context.Context) error {
 	return n.replica.Bootstrap(hraft.Configuration{Servers: []hraft.Server{self}})
 }
 
-// warnOfIgnoredPeers warns if the configuration expects a cluster, and the data directory makes this node the only member.
-func (n *Node) warnOfIgnoredPeers() {
+// ignoredPeersRemedy is for a node whose data directory holds a cluster of one, although its configuration lists others.
+const ignoredPeersRemedy = "to keep its data, add each other node with: tercet cluster add NODE (docs/operating.md#add-or-remove-a-node); " +
+	"otherwise move the directory aside, and restart this node and those that wait for it"
+
+// ignoredPeers returns the addresses of the other nodes in the configuration, if this node is the only member.
+func (n *Node) ignoredPeers() (addresses []string) {
 	members := n.replica.Configuration().Servers
-	if len(members) != 1 || members[0].ID != hraft.ServerID(n.id) || len(n.cfg.Peers) < 2 && len(n.cfg.Join) == 0 {
-		return
+	if len(members) != 1 || members[0].ID != hraft.ServerID(n.id) {
+		return nil
 	}
-	n.log.Warn("--peers and --join are ignored: the data directory holds a cluster of one, so publishes are confirmed with one copy",
-		"data", n.cfg.Dir, "remedy", "to keep its data, add each other node with: tercet cluster add NODE (docs/operating.md#add-or-remove-a-node); "+
-			"otherwise move the directory aside, and restart this node and those that wait for it")
+	for _, p := range n.cfg.Peers {
+		if p.Name != n.cfg.Name {
+			addresses = append(addresses, p.Addr)
+		}
+	}
+	return append(addresses, n.cfg.Join...)
+}
+
+func (n *Node) warnOfIgnoredPeers() {
+	if len(n.ignoredPeers()) > 0 {
+		n.log.Warn("--peers and --join are ignored: the data directory holds a cluster of one, so publishes are confirmed with one copy",
+			"data", n.cfg.Dir, "remedy", ignoredPeersRemedy)
+	}
+}
+
+// noteRival records whether an ignored peer belongs to another cluster. Clients would take the two for one, and each
+// consumer would miss the other's messages.
+func (n *Node) noteRival(ctx context.Context) {
+	addresses := n.ignoredPeers()
+	rivals := make([]*errs.Error, len(addresses))
+	var asking sync.WaitGroup
+	for i, address := range addresses {
+		asking.Go(func() {
+			a, err := n.ask(ctx, address, introduction{Want: "membership"})
+			if err == nil && a.Cluster != "" && a.Cluster != n.mesh.Cluster() {
+				rivals[i] = errs.New(errs.ZonesUnavailable, "%s is a cluster of one, but its peer %s at %s belongs to another cluster",
+					n.cfg.Name, datadir.NameOf(a.ID), address).WithHint(ignoredPeersRemedy)
+				n.logEvery("rival", "a peer belongs to another cluster: publishes are refused", "peer", address, "remedy", ignoredPeersRemedy)
+			}
+		})
+	}
+	asking.Wait()
+	n.directory.Rival.Store(cmp.Or(rivals...))
+}
+
+// watchRivals runs on a node that once bootstrapped alone. A restored node has not, so it serves beside its origin.
+func (n *Node) watchRivals() {
+	for n.tasks.Sleep(context.Background(), exchangeEvery) == nil {
+		n.noteRival(context.Background())
+	}
 }
 
 func describeMisdial(h peer.Hello) string {

@@ -337,6 +337,9 @@ func (n *Node) start(ctx context.Context) error {
 		return err
 	}
 	alone := n.dir.Identity.Alone
+	if alone {
+		n.noteRival(ctx)
+	}
 	n.scrubber.Start(n.replica.Engine.Integrity(), n.tasks.Done(), n.tasks.Go)
 	if err := n.replica.Start(); err != nil {
 		return err
@@ -353,6 +356,7 @@ func (n *Node) start(ctx context.Context) error {
 	n.tasks.Go(n.sweep)
 	if alone {
 		n.tasks.Go(n.watchMisdials)
+		n.tasks.Go(n.watchRivals)
 	}
 	n.tasks.Go(func() { n.sessions.Run(n.tasks.Done()) })
 	if n.cfg.test.parkSlice == 0 {

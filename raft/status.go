@@ -154,6 +154,9 @@ func (n *Node) Ready() error {
 	if err := n.notReady(); err != nil {
 		return n.explain(err)
 	}
+	if err := n.directory.Rival.Load(); err != nil {
+		return err
+	}
 	return nil
 }
 

@@ -19,15 +19,19 @@ func (r *Replica) refuseOnLowMemory(w proposal.Workload, stores bool) *errs.Erro
 	if o, ok := w.(*command.Op); ok && h.Creates(o.Bytes) {
 		return v.Shortage()
 	}
-	if !stores || !v.Exhausted() {
+	if !stores || !v.Exhausted() || consumes(w) {
 		return nil
 	}
-	if w != nil {
-		if consumes, _ := w.Consumes(); consumes {
-			return nil
-		}
-	}
 	return v.Shortage()
+}
+
+// consumes reports whether a command is a consumer's.
+func consumes(w proposal.Workload) bool {
+	if w == nil {
+		return false
+	}
+	consumes, _ := w.Consumes()
+	return consumes
 }
 
 // refuseLargeIndex returns an error if a command would make a group index more than a voter has room for. What its disk cannot take would

@@ -70,6 +70,9 @@ func (r *Replica) refuse(kind proto.Kind, w proposal.Workload, stores bool, requ
 	if err := r.refuseOnLowMemory(w, stores); err != nil || !stores {
 		return err
 	}
+	if err := r.cfg.Directory.Rival.Load(); err != nil && !consumes(w) {
+		return err
+	}
 	if require == proposal.AllZones {
 		if why := r.incomplete(); why != "" {
 			e := errs.New(errs.ZonesUnavailable, "durability all was requested, but %s", why)
