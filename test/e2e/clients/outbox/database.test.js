@@ -68,7 +68,7 @@ test("the migration leaves an existing table in use, and a relay follows when it
 
 test("a flush reports the refused rows, also those of another relay", async (t) => {
   t.mock.method(console, "error", () => {});
-  const [first, second, tooLate] = [newTopic(), newTopic(), { delaySeconds: 30 * 86_400 }];
+  const [first, second, tooLate] = [newTopic(), newTopic(), { delaySeconds: 400 * 86_400 }];
   assert.deepEqual(await flushOutbox(pool), { refused: [] });
   await commit(first, 1, tooLate);
   await programs.JavaScript.run(["flush"]);
