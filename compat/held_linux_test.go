@@ -80,3 +80,23 @@ func TestResetDoesNotConfirmAnUnacknowledgedReply(t *testing.T) {
 	w.reset()
 	h.wantSettled("LLEN q", ":1")
 }
+
+// Jedis closes with a reset, and need not say its name.
+func TestResetConfirmsAPopThatIsHeldOnlyForItsName(t *testing.T) {
+	h := startHolding(t, nodetest.Start(t, 1)[0])
+	for key, left := range map[string]string{"shop:queue:mail": ":0", "quiz:queue:named": ":1"} {
+		h.want("RPUSH "+key+" a", ":1")
+		w := h.worker("LPOP " + key)
+		h.awaitHolds(1)
+		w.reset()
+		h.wantSettled("LLEN "+key, left)
+	}
+
+	w := dial(t, h.addr)
+	w.blockOn(h.s, 1, "BLPOP shop:queue:high shop:queue:low 0")
+	w.silence()
+	h.want("RPUSH shop:queue:low a", ":1")
+	h.awaitHolds(1)
+	w.reset()
+	h.wantSettled("LLEN shop:queue:low", ":1")
+}

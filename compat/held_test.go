@@ -321,9 +321,10 @@ func TestPopsWithAKeyPrefixAreHeldAtANewNode(t *testing.T) {
 	h := startHolding(t, nodetest.Start(t, 1)[0])
 	for _, pop := range []string{"BLPOP shop:queue:high shop:queue:low 405", "LPOP shop:queue:low"} {
 		h.want("RPUSH shop:queue:low job", ":1")
-		h.worker(pop).reset()
-		h.wantSettled("LRANGE shop:queue:low 0 -1", "*1|$3|job")
-		h.want("DEL shop:queue:low", ":1")
+		w := h.worker(pop)
+		h.awaitHolds(1)
+		w.want("PING", "+PONG")
+		h.wantSettled("LLEN shop:queue:low", ":0")
 	}
 }
 

@@ -56,8 +56,9 @@ type request struct {
 	name   string
 	kind   kind
 	number uint64
-	// pops is set for a pop. fetches is set if the nodes hold it by default, and sidekiq is held.IsSidekiq.
-	pops, fetches, sidekiq bool
+	// pops is set for a pop. fetches is set if the nodes hold it by default.
+	pops, fetches bool
+	worker        held.Worker
 	// records is set for a write of data other than a pop, with which a worker may record its job.
 	records bool
 
@@ -114,7 +115,7 @@ func (c *classifier) request(args [][]byte, raw []byte) *request {
 	if spec, _ := command.Find(args); spec != nil {
 		r.name, r.kind = spec.Name, kindOf(spec, args)
 		if row := kv.Lookup([]byte(spec.Name)); row != nil && row.Pops() && spec.Arguments(len(args)) && !c.queueing {
-			r.pops, r.fetches, r.sidekiq = true, held.ByDefault(row, args), held.IsSidekiq(args)
+			r.pops, r.fetches, r.worker = true, held.ByDefault(row, args), held.WorkerOf(args)
 		}
 		r.records = r.kind == write && !r.pops && !spec.Is(command.ReadOnly)
 	}

@@ -107,7 +107,7 @@ func (s *session) announceLocked(r *request, now time.Time) {
 	}
 	if r.pops && r.pop == nil {
 		var err error
-		if r.pop, err = s.holds.Issue(r.sidekiq); err != nil {
+		if r.pop, err = s.holds.Issue(r.worker); err != nil {
 			s.answerLocked(r, render.ErrorText(err))
 			return
 		}

@@ -41,8 +41,9 @@ type Client struct {
 	kill func(reason string)
 	// overloads is the counter of the client's host.
 	overloads *atomic.Uint64
-	// resets is set if the client's library closes every connection with a reset.
-	resets atomic.Bool
+	// resets is set if the client's library closes every connection with a reset, and guessed by the first pop
+	// that says nothing of the library.
+	resets, guessed atomic.Bool
 	// used is set by the first pop. Until then, reads and writes take no lock.
 	used atomic.Bool
 	// read counts input. Under TLS it is less than the kernel's count.
@@ -75,8 +76,7 @@ type Pop struct {
 	writtenAt time.Time
 	// outages and overloads are the counts when the pop took its elements.
 	outages, overloads uint64
-	// unrecorded is set if the worker is known to run a job without writing first.
-	unrecorded bool
+	worker             Worker
 }
 
 // NewClient returns the client of a connection. The commands must be read from it instead of in.
@@ -90,9 +90,12 @@ func (c *Client) SetLibrary(name string) {
 	c.resets.Store(library == "jedis" || library == "valkey-java")
 }
 
+// mayReset reports whether a reset may be the client's normal way to close.
+func (c *Client) mayReset() bool { return c.resets.Load() || c.guessed.Load() }
+
 // WantsAck reports whether the client's host should acknowledge the next write without the usual delay.
 func (c *Client) WantsAck() bool {
-	if !c.resets.Load() || !c.used.Load() {
+	if !c.mayReset() || !c.used.Load() {
 		return false
 	}
 	c.mu.Lock()
@@ -114,16 +117,17 @@ func (c *Client) AwaitSent() {
 
 // Begin starts a pop, and returns the arguments to propose in its place. keys comes from Holder.Select.
 func (c *Client) Begin(keys []byte, args [][]byte) (*Pop, [][]byte, error) {
-	p, err := c.Issue(IsSidekiq(args))
+	w := WorkerOf(args)
+	w.guessed = w.guessed && !c.h.Setting.Current().covers(args[1], false)
+	p, err := c.Issue(w)
 	if err != nil {
 		return nil, nil, err
 	}
 	return p, Wrap(c.h.name, p.Ticket(), keys, args), nil
 }
 
-// Issue starts a pop. unrecorded says that its worker runs a job without writing first, so that repeating the job would only prolong an
-// overload.
-func (c *Client) Issue(unrecorded bool) (*Pop, error) {
+// Issue starts a pop.
+func (c *Client) Issue(w Worker) (*Pop, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {
@@ -136,7 +140,10 @@ func (c *Client) Issue(unrecorded bool) (*Pop, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &Pop{c: c, ticket: ticket, unrecorded: unrecorded}
+	p := &Pop{c: c, ticket: ticket, worker: w}
+	if w.guessed {
+		c.guessed.Store(true)
+	}
 	c.running = append(c.running, p)
 	return p, nil
 }
@@ -258,7 +265,7 @@ func (c *Client) Written(end int64) {
 func (c *Client) Read(b []byte) (int, error) {
 	n, err := c.in.Read(b)
 	read := c.read.Add(uint64(n))
-	if !c.used.Load() || n == 0 && !c.resets.Load() {
+	if !c.used.Load() || n == 0 && !c.mayReset() {
 		return n, err
 	}
 	c.mu.Lock()
@@ -386,8 +393,8 @@ func (c *Client) Closed() {
 	if c.timer != nil {
 		c.timer.Stop()
 	}
-	if c.resetAfterAck && c.resets.Load() {
-		c.arrivedLocked(func(p *Pop) bool { return p.end <= c.written })
+	if c.resetAfterAck {
+		c.arrivedLocked(func(p *Pop) bool { return p.end <= c.written && (c.resets.Load() || p.worker.guessed) })
 	}
 	lost := c.inTransitLocked()
 	c.h.giveBack(lostConnection, slices.Concat(c.running, c.queued, lost)...)

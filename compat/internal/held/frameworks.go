@@ -11,6 +11,7 @@ const (
 	rqPrefix      = "rq:queue:"
 	hueyPrefix    = "huey.redis."
 	celeryDefault = "celery"
+	digits        = "0123456789"
 )
 
 // fetches reports whether a pop is the one with which a worker of Sidekiq, RQ, Resque or Huey fetches a job. For Celery, see
@@ -23,7 +24,7 @@ func fetches(name string, args [][]byte) bool {
 	case "blpop":
 		return isRQ(args[1 : len(args)-1])
 	case "brpop", "bzpopmin":
-		return all(args[1:len(args)-1], isHuey) || IsSidekiq(args)
+		return all(args[1:len(args)-1], isHuey) || isSidekiq(args)
 	case "rpop", "zpopmin":
 		return isHuey(args[1])
 	}
@@ -34,8 +35,23 @@ func all(keys [][]byte, is func(key []byte) bool) bool {
 	return !slices.ContainsFunc(keys, func(key []byte) bool { return !is(key) })
 }
 
-// IsSidekiq reports whether a command is the pop of a Sidekiq worker, whose timeout is a constant.
-func IsSidekiq(args [][]byte) bool {
+// A Worker is what the form of a pop tells about its client.
+type Worker struct {
+	// unrecorded is set if it runs a job without writing first, so that repeating the job would only prolong an overload.
+	unrecorded bool
+	// guessed is set if only the names of the keys suggest RQ or Resque. Any program may use such names, with any library.
+	guessed bool
+}
+
+// WorkerOf returns the Worker of a pop.
+func WorkerOf(args [][]byte) Worker {
+	guessed := bytes.EqualFold(args[0], []byte("lpop")) && fetches("lpop", args) ||
+		bytes.EqualFold(args[0], []byte("blpop")) && fetches("blpop", args)
+	return Worker{unrecorded: isSidekiq(args), guessed: guessed}
+}
+
+// isSidekiq reports whether a command is the pop of a Sidekiq worker, whose timeout is a constant.
+func isSidekiq(args [][]byte) bool {
 	isQueue := func(key []byte) bool { return prefixEnd(key, sidekiqPrefix) >= 0 }
 	last := len(args) - 1
 	return bytes.EqualFold(args[0], []byte("brpop")) && string(args[last]) == "2" && all(args[1:last], isQueue)
@@ -75,10 +91,13 @@ func isCelery(keys [][]byte) bool {
 	if len(queue) == len(last) {
 		return len(keys) == 1 && string(last) == celeryDefault
 	}
-	if len(last)-len(queue) == 2 && last[len(last)-1] != '9' { // any list can end like that, so only the lowest priority counts
-		return false
+	has := func(want []byte) bool {
+		return slices.ContainsFunc(keys, func(key []byte) bool { return bytes.Equal(key, want) })
 	}
-	return slices.ContainsFunc(keys, func(key []byte) bool { return bytes.Equal(key, queue) })
+	if separator := bytes.TrimRight(last[len(queue):], digits); len(separator) == 1 {
+		return has(queue) && has(slices.Concat(queue, separator, []byte("9"))) // any list can end like another priority
+	}
+	return has(queue)
 }
 
 // takesReplies reports whether a list of Celery has the replies to one process's remote control or RPC calls. It is named by a UUID.
@@ -89,10 +108,10 @@ func takesReplies(key []byte) bool {
 	return bytes.HasSuffix(queue, []byte(".pidbox")) || len(id) == uuidBytes && id[8] == '-' && id[13] == '-' && id[18] == '-' && id[23] == '-'
 }
 
-// withoutPriority cuts a digit from a key, with Celery's default separator or a punctuation mark.
+// withoutPriority cuts a number of up to three digits from a key, with Celery's default separator or a punctuation mark.
 func withoutPriority(key []byte) []byte {
-	n := len(key) - 1
-	if n < 1 || key[n] < '0' || key[n] > '9' {
+	n := len(bytes.TrimRight(key, digits))
+	if n < 1 || n == len(key) || n < len(key)-3 {
 		return key
 	}
 	if queue, ok := bytes.CutSuffix(key[:n], []byte("\x06\x16")); ok {

@@ -23,6 +23,8 @@ var workerPops = map[string]string{
 	"blpop,rq:queue:high,rq:queue:low,405":              "11",
 	"blpop,rq:queue:high,405":                           "1",
 	"brpop,mail,mail_3,mail_9,1":                        "111",
+	"brpop,mail,mail\x06\x169,mail\x06\x1610,1":         "111",
+	"brpop,mail,mail:9,mail:10,1":                       "111",
 	"lpop,rq:queue:high":                                "1",
 	"blpop,{shop}:queue:high,{shop}:queue:low,405":      "11",
 	"lpop,{shop}:queue:high":                            "1",
@@ -47,6 +49,7 @@ var workerPops = map[string]string{
 	"brpop,x.reply.celery.pidbox,x.reply.celery.pidbox\x06\x169,1": "",
 	"brpop,celery-lock,1":                                          "",
 	"brpop,lock,lock:1,1":                                          "",
+	"brpop,lock,lock:12,1":                                         "",
 	"rpop,semaphore":                                               "",
 	"blmove,rq:queue:a,rq:queue:a:intermediate,left,right,1":       "",
 }

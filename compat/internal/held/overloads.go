@@ -23,5 +23,5 @@ func (c *Client) Overloaded() { c.overloads.Add(1) }
 
 // undisturbed reports whether a pop has met neither an outage, of which there have been so many, nor a refused write of its host.
 func (p *Pop) undisturbed(outages uint64) bool {
-	return p.outages == outages && (p.unrecorded || p.overloads == p.c.overloads.Load())
+	return p.outages == outages && (p.worker.unrecorded || p.overloads == p.c.overloads.Load())
 }
