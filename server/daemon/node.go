@@ -203,7 +203,8 @@ func newRegistry(c *Config) *prometheus.Registry {
 	})
 	info.Set(1)
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), insecure, info)
+	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), insecure, info,
+		newSharedSettings(c.Flags))
 	if c.LogMetrics != nil {
 		registry.MustRegister(c.LogMetrics)
 	}

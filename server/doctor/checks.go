@@ -254,6 +254,7 @@ func checkClock(f *Facts, report report) string {
 }
 
 func checkSettings(f *Facts, report report) string {
+	checkSharedSettings(f, report)
 	for _, n := range f.Nodes {
 		var changed []string
 		for _, s := range n.Metrics.series("tercet_setting_needs_restart") {

@@ -4,6 +4,7 @@ package commands
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -130,7 +131,10 @@ func TestRestoringNodeIsLostBeforeFinish(t *testing.T) {
 func TestChangeAndReplace(t *testing.T) {
 	t.Parallel()
 	o := newOperator(t)
+	plain := o.env
+	o.env = append(slices.Clip(plain), "TERCET_DROP_HEADER=X-Session,X-Corp-*", "TERCET_PUSH_ALLOW=127.0.0.0/8")
 	o.found("--backup-keep 2")
+	o.env = plain
 	o.run("sed -i 's/KEEP=.*/KEEP=30/' host?/backup.env")
 	for range 4 {
 		o.backUp(1)
@@ -147,6 +151,10 @@ func TestChangeAndReplace(t *testing.T) {
 	o.run("tercet cluster change prod --new-backup-key --tls-name queue.example.com", "update its safe copy")
 	o.setUp(4, "n2", "the destination has 4 backups")
 	o.run("tercet cluster finish prod\nsh host4.daily", "created backup", "deleted 1 backup")
+	o.run("cat host4/tercet.yaml", `drop-header: "X-Corp-*,X-Session"`, `push-allow: "127.0.0.0/8"`)
+	if out, _ := o.try("tercet doctor --context prod"); strings.Contains(out, "the nodes differ") {
+		t.Error(out)
+	}
 	count(4)
 	o.fails("tercet backup verify backups --identity old.key", "is encrypted to")
 	o.run("tercet backup verify backups --identity prod/backup.key", "verified 4 backups")

@@ -1,10 +1,12 @@
 package setupcmd
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -13,6 +15,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/host/bundle"
 	"tercet.dev/tercet/cmd/tercet/internal/host/clusterdir"
+	"tercet.dev/tercet/server/doctor"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -67,6 +70,9 @@ func (c *cluster) replace(ctx context.Context, id, host string) error {
 	if err != nil {
 		return err
 	}
+	if err := c.copySharedSettings(ctx, id); err != nil {
+		return err
+	}
 	if _, err := c.client.ReplaceMember(ctx, id); err != nil {
 		return err
 	}
@@ -94,6 +100,32 @@ func (c *cluster) replace(ctx context.Context, id, host string) error {
 	}
 	c.Note("%s is removed, and its host's token is revoked; the new bundle is valid once, for 24 hours", id)
 	return c.printBundles(d, bundle.Nodes{n}, "  "+finishLine(d))
+}
+
+// copySharedSettings gives the directory the settings that the other nodes have, and a new one must have too.
+func (c *cluster) copySharedSettings(ctx context.Context, replaced string) (failures error) {
+	var shared map[string]string
+	for _, n := range c.dir.Nodes.Without(replaced) {
+		text, err := c.client.Metrics(ctx, n.URL())
+		var metrics doctor.Metrics
+		if err == nil {
+			metrics, err = doctor.ParseMetrics(bytes.NewReader(text))
+		}
+		switch settings := metrics.SharedSettings(); {
+		case err != nil:
+			failures = errors.Join(failures, fmt.Errorf("reading the settings of %s: %w", n.ID, err))
+		case len(shared) == 0:
+			shared = settings
+		case len(settings) > 0 && !maps.Equal(settings, shared):
+			c.Note("warning: %s has other settings than the bundle gets; `tercet doctor` names them", n.ID)
+		}
+	}
+	if shared == nil {
+		return failures
+	}
+	maps.DeleteFunc(shared, func(_, value string) bool { return value == "" })
+	c.dir.Settings = shared
+	return nil
 }
 
 // revokeOldTokens revokes the tokens in the node's earlier bundles.

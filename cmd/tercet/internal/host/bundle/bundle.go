@@ -67,6 +67,8 @@ type Install struct {
 	BackupToken string `json:"backupToken"`
 	// BackupCredentials is an AWS credentials file, or empty for the host's role.
 	BackupCredentials string `json:"backupCredentials,omitempty"`
+	// Settings are those that must be the same on all nodes, by their names in the configuration file.
+	Settings map[string]string `json:"settings,omitempty"`
 	// Restore is set for all nodes of a restored cluster. PeerToken is then a new founding token.
 	Restore *Restore `json:"restore,omitempty"`
 }
@@ -115,8 +117,9 @@ func (all Nodes) Without(id string) Nodes {
 }
 
 var (
-	nodeID   = regexp.MustCompile(`^[\w-]{1,64}$`)
-	hostName = regexp.MustCompile(`^(?i)([a-z0-9][a-z0-9-]{0,62}\.)*[0-9]*[a-z][a-z0-9-]{0,62}$`)
+	nodeID      = regexp.MustCompile(`^[\w-]{1,64}$`)
+	settingName = regexp.MustCompile(`^[a-z-]+$`)
+	hostName    = regexp.MustCompile(`^(?i)([a-z0-9][a-z0-9-]{0,62}\.)*[0-9]*[a-z][a-z0-9-]{0,62}$`)
 )
 
 // CheckHost accepts a DNS name or an IP address.
@@ -171,6 +174,11 @@ func (b *Bundle) check() error {
 	in := b.Install
 	if in == nil {
 		return Nodes{b.Node}.Check()
+	}
+	for name := range in.Settings {
+		if !settingName.MatchString(name) {
+			return fmt.Errorf("%q is not the name of a setting", name)
+		}
 	}
 	if len(in.Nodes) < 2 || !slices.Contains(in.Nodes, b.Node) || in.BackupToken == "" || in.Backup.Recipient == "" {
 		return errors.New("a node or a secret is missing")

@@ -89,7 +89,7 @@ func (d *Dir) renewal(n bundle.Node) (b *bundle.Bundle, err error) {
 }
 
 func (d *Dir) install(n bundle.Node, peerToken string) (*bundle.Install, error) {
-	in := &bundle.Install{Nodes: d.Nodes, PeerToken: peerToken, Valkey: d.Valkey, Backup: d.Backup}
+	in := &bundle.Install{Nodes: d.Nodes, PeerToken: peerToken, Valkey: d.Valkey, Backup: d.Backup, Settings: d.Settings}
 	admin, err := d.Secret(AdminToken)
 	if err != nil {
 		return nil, err

@@ -53,6 +53,8 @@ type Dir struct {
 	// UsesCredentials says that the hosts get BackupCredentials.
 	UsesCredentials bool `json:"usesCredentials"`
 	TLS             TLS  `json:"tls"`
+	// Settings is bundle.Install.Settings, as the nodes had them at the last replacement.
+	Settings map[string]string `json:"settings,omitempty"`
 	// Finished is set once the cluster has its tokens and password. They are not created again after a revocation.
 	Finished bool `json:"finished"`
 	// Changed, NamesChanged and OldRecipients are the history of `tercet cluster change`.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"net"
 	"path/filepath"
 	"slices"
@@ -58,6 +59,9 @@ func (h *Host) configFile(ctx context.Context, b *bundle.Bundle) file {
 	}
 	if b.Node.Generation > 0 {
 		set("join", strings.Join(otherPeers(b), ","))
+	}
+	for _, name := range slices.Sorted(maps.Keys(b.Install.Settings)) {
+		set(name, b.Install.Settings[name])
 	}
 	fmt.Fprintf(&text, "auth:\n  tokens:\n    - {name: admin, sha256: %q, scopes: [admin, publish, receive]}\n", b.Install.AdminSHA256)
 	return file{path: h.Config, content: text.String(), settings: true}
