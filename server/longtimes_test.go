@@ -73,7 +73,7 @@ func TestLongDelays(t *testing.T) {
 	t.Parallel()
 	_, base := start(t, Options{Backend: newNode(t), VirtualClock: true})
 	m := manager{t, base}
-	m.do(200, "PUT", "/v1/topics/t", `{"retentionDefaultSeconds":31622400}`, nil)
+	m.do(200, "PUT", "/v1/topics/t", `{"retentionDefaultSeconds":`+inDays(166)+`}`, nil)
 	large := bytes.Repeat([]byte("large"), 500_000)
 	sendMessage(t, base, "t", large, wire.HeaderDelay, inDays(300))
 	moved := sendMessage(t, base, "t", []byte("moved"), wire.HeaderDelay, "60", wire.HeaderIdempotencyKey, "k")

@@ -120,5 +120,5 @@ func (o *operator) found(options string) {
 // backUp takes a backup with a host's settings, although a recent one exists.
 func (o *operator) backUp(host int) {
 	o.Helper()
-	o.run(fmt.Sprintf(`sed 's/$BACKUP_OPTIONS/& --skip-if-recent 0s/' host%d.daily | sh`, host), "created backup")
+	o.run(fmt.Sprintf(`sed 's/$BACKUP_OPTIONS/${BACKUP_OPTIONS%%--skip-if-recent*}/' host%d.daily | sh`, host), "created backup")
 }
