@@ -32,7 +32,7 @@ is in progress, and deletes none. The timers count it among those that they keep
 			}
 			ctx, cancel := a.Interruptible(cmd.Context())
 			defer cancel()
-			return host.BackUp(ctx, a.Out, "--output", string(a.Output))
+			return host.BackUp(ctx, a.Out, string(a.Output))
 		},
 	}
 	cmd.Flags().StringVar(&dir, "dir", "", "`directory` of 'tercet setup --dir', instead of the package's paths and user")

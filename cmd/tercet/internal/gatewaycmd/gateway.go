@@ -302,6 +302,9 @@ scratch keys, which it then deletes. The exit code is 4 if a step fails.`,
 		Args:        cobra.MaximumNArgs(1),
 		Annotations: map[string]string{cli.AnnotationNode: "all"},
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) > 0 && cli.OnCommandLine(cmd.Flags(), "upstream") {
+				return cli.Usage(errors.New("give either ADDRESS or --upstream"))
+			}
 			addr := a.upstreamAddress(cmp.Or(strings.Join(args, ""), o.upstream))
 			durability, level, err := o.durability()
 			if err != nil {

@@ -9,6 +9,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -81,8 +82,8 @@ func (h *Host) timerEnvironment() (env []string, dest string, _ error) {
 	return env, variable(string(text), "BACKUP_DEST"), nil
 }
 
-// BackUp runs the timer's `tercet backup create` with further flags, and never skips the backup.
-func (h *Host) BackUp(ctx context.Context, stdout io.Writer, flags ...string) error {
+// BackUp runs the timer's `tercet backup create` with an output format, and never skips the backup.
+func (h *Host) BackUp(ctx context.Context, stdout io.Writer, output string) error {
 	env, dest, err := h.timerEnvironment()
 	if errors.Is(err, fs.ErrNotExist) || err == nil && dest == "" {
 		return refuse("%s names no BACKUP_DEST: schedule backups first (docs/backup.md), or use `tercet backup create`", h.path(environmentName))
@@ -92,11 +93,14 @@ func (h *Host) BackUp(ctx context.Context, stdout io.Writer, flags ...string) er
 	if err := h.createDestination(dest); err != nil {
 		return err
 	}
-	options := strings.Fields(lookUp(env, "BACKUP_OPTIONS"))
+	options := strings.Fields(replacedOptions.ReplaceAllString(lookUp(env, "BACKUP_OPTIONS"), ""))
 	// No backup is this recent, but with the flag the command waits for a timer that is using the destination.
-	args := slices.Concat([]string{"backup", "create"}, options, flags, []string{"--skip-if-recent", "1ms", "--", dest})
+	args := slices.Concat([]string{"backup", "create"}, options, []string{"--output", output, "--skip-if-recent", "1ms", "--", dest})
 	return h.runWithNotes(ctx, env, nil, stdout, args...)
 }
+
+// replacedOptions matches the timer's options that BackUp gives itself.
+var replacedOptions = regexp.MustCompile(`(^|\s)(--skip-if-recent|--output|-o)(=|\s+)\S+`)
 
 // createDestination creates the default destination, as systemd does for the timer.
 func (h *Host) createDestination(dest string) error {
