@@ -82,7 +82,7 @@ func TestTercetSettings(t *testing.T) {
 		{"TERCET REDRIVE k g x", "-ERR Invalid stream ID specified as stream command argument"},
 		{"TERCET GETSTREAM none", "-ERR no such key"},
 		{"TERCET SETSTREAM none PAUSED yes", "-ERR no such key"},
-		{"TERCET SETSTREAM k RETENTION 120", "-ERR a default retention below a day needs RETENTIONMAX, because dead letters outlive it: " +
+		{"TERCET SETSTREAM k RETENTION 120", "-ERR RETENTION below a day needs RETENTIONMAX, because dead letters outlive it: " +
 			"set that to 120 seconds to delete them with their messages, or to 604800 to keep them for up to a week"},
 		{"TERCET SETSTREAM k RETENTION 120 RETENTIONMAX 600", "+OK"},
 		{"TERCET SETSTREAM k MAXENTRIES 3", "+OK"},

@@ -363,4 +363,10 @@ func TestDeadLettersCountInTheSizeOfTheirTopic(t *testing.T) {
 	l.elapse(8 * oneDay)
 	l.checkpoint()
 	check("gone", 0)
+
+	l.do(copiesOf(1, proto.NewMessage{Retention: 5 * oneDay, Body: make([]byte, size)}))
+	l.do(copiesOf(n, proto.NewMessage{RetentionDefault: true, Body: make([]byte, size)}))
+	l.elapse(2 * oneDay)
+	l.checkpoint()
+	check("behind a live message", (n+1)*size)
 }

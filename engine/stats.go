@@ -114,12 +114,17 @@ func (e *Engine) StoredBytes(topics []proto.TopicInfo, now int64) ([]uint64, err
 		if messages > visible {
 			bytes = uint64(float64(bytes) * float64(visible) / float64(messages))
 		}
-		sizes[i] = bytes + uint64(float64(visible-min(messages, visible)+t.Delayed)*average)
+		var outlived uint64
+		var err error
 		withLock(e.shard.Store.Mu.RLocker(), func() {
 			if own := e.shard.Topics.ByInc[t.Incarnation]; own != nil {
-				sizes[i] += group.OutlivedBytes(own, t.First)
+				outlived, err = group.OutlivedBytes(e.shard.Topics, own, t.First, now)
 			}
 		})
+		if err != nil {
+			return nil, err
+		}
+		sizes[i] = bytes + outlived + uint64(float64(visible-min(messages, visible)+t.Delayed)*average)
 	}
 	return sizes, nil
 }

@@ -15,7 +15,7 @@ func CheckTopic(old, t *Topic) error {
 	case t.RetentionMax > 0 && t.RetentionDefault > t.RetentionMax:
 		return errors.New("retentionDefaultSeconds is above retentionMaxSeconds")
 	case NeedsMaximum(old, t):
-		return MissingMaximum(t.RetentionDefault, "retentionMaxSeconds (--retention-max)")
+		return MissingMaximum(t.RetentionDefault, "retentionDefaultSeconds", "retentionMaxSeconds (--retention-max)")
 	}
 	return nil
 }
@@ -27,11 +27,11 @@ func NeedsMaximum(old, t *Topic) bool {
 		t.RetentionDefault < limits.RetentionDefault
 }
 
-// MissingMaximum is the error for NeedsMaximum. name is what the user calls the maximum.
-func MissingMaximum(retention time.Duration, name string) error {
-	return fmt.Errorf("a default retention below a day needs %s, because dead letters outlive it: "+
+// MissingMaximum is the error for NeedsMaximum. It begins with the name of the default.
+func MissingMaximum(retention time.Duration, defaultName, maximumName string) error {
+	return fmt.Errorf("%s below a day needs %s, because dead letters outlive it: "+
 		"set that to %d seconds to delete them with their messages, or to %d to keep them for up to a week",
-		name, retention/time.Second, limits.RetentionMax/time.Second)
+		defaultName, maximumName, retention/time.Second, limits.RetentionMax/time.Second)
 }
 
 // CheckGroup checks the rules between a group's settings, when they change from old to g.

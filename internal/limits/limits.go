@@ -151,9 +151,10 @@ const (
 	// ParkedUndeliveredSharedMax is the number of dead letters, in the groups without a limit of their own, beyond which
 	// those that were never delivered are shed.
 	ParkedUndeliveredSharedMax = 32_000_000
-	// ParkedUndeliveredBytesDefault and ParkedUndeliveredSharedBytes apply below feature level 11 only: they limit the
-	// bytes of those in one such group, and in all together.
-	ParkedUndeliveredBytesDefault, ParkedUndeliveredSharedBytes = 1 << 30, 4 << 30
+	// ParkedUndeliveredBytesDefault applies below feature level 11 only: it limits the bytes of those in one such group.
+	ParkedUndeliveredBytesDefault = 1 << 30
+	// ParkedUndeliveredSharedBytes likewise limits those of all such groups together.
+	ParkedUndeliveredSharedBytes = 4 << 30
 	// ParkedOverheadBytes is what each of them counts beyond its size.
 	ParkedOverheadBytes = 128
 	// ParkedForecast is how far ahead the warning about that limit counts the backlog's expiries.

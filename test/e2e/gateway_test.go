@@ -73,6 +73,7 @@ func TestGatewayLook(t *testing.T) {
 		says      string // on stderr
 	}{
 		{"argument", "TERCET_UPSTREAM=" + gone, []string{upstream}, 0, ""},
+		{"argument and flag", "TERCET_UPSTREAM=" + upstream, []string{upstream, "--upstream", gone}, 2, "either ADDRESS or --upstream"},
 		{"rehearsal", "TERCET_UPSTREAM=" + upstream, []string{"--rehearse"}, 0, ""},
 		{"environment", "TERCET_UPSTREAM=" + upstream, nil, 0, ""},
 		{"template's variable", "VALKEY_ENDPOINT=" + upstream, nil, 0, ""},
@@ -91,7 +92,7 @@ func TestGatewayLook(t *testing.T) {
 		if code := cmd.ProcessState.ExitCode(); code != c.code || !strings.Contains(errs.String(), c.says) {
 			t.Errorf("%s: exit %d, %q, want %d and %q", c.name, code, errs.String(), c.code, c.says)
 		}
-		if c.code == 5 {
+		if c.code == 2 || c.code == 5 {
 			continue
 		}
 		var found struct {

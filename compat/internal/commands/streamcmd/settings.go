@@ -163,7 +163,7 @@ func buildSetStream(parser *Parser, a [][]byte) (operation.Op, error) {
 	set.Only, set.Also = named.Selection()
 	return operation.Op{Command: set, Size: len(set.Topic) + 64, Format: func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
 		if r.Code == errs.Conflict && settings.NeedsMaximum(new(settings.Topic), set.Settings) {
-			w.Error("ERR " + settings.MissingMaximum(set.Settings.RetentionDefault, "RETENTIONMAX").Error())
+			w.Error("ERR " + settings.MissingMaximum(set.Settings.RetentionDefault, "RETENTION", "RETENTIONMAX").Error())
 		} else {
 			render.OK(w, r, a)
 		}

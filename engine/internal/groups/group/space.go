@@ -5,6 +5,7 @@ import (
 	"math/bits"
 
 	"tercet.dev/tercet/engine/internal/messages/topic"
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/proto"
 )
 
@@ -41,18 +42,25 @@ func (d *DeadLetters) undeliveredRoom() uint64 {
 	return max(d.g.Unacked.ParkedBytes()+d.g.set.spareRoom.Load(), 1)
 }
 
-// OutlivedBytes returns the size of a topic's dead letters whose messages have expired. Those before first all have.
-func OutlivedBytes(t *topic.Topic, first uint64) uint64 {
-	var outlived topic.OffsetSet
+// OutlivedBytes returns the size of a topic's dead letters whose messages have expired by now. Those before first all
+// have. Later ones count once they are copied.
+func OutlivedBytes(ts *topic.Set, t *topic.Topic, first uint64, now int64) (_ uint64, err error) {
+	defer ts.Store.RecoverCorruption(&err)
+	var retained topic.OffsetSet
 	for _, g := range Of(t).ByInc {
 		for word, mask := range g.Unacked.Retained() {
-			before := uint64(1)<<(first-min(first, word<<topic.WordShift)) - 1 // all ones if the shift is 64 or more
-			outlived.Add(word, mask&(before|t.Copied[word]))
+			retained.Add(word, mask)
 		}
 	}
-	n := 0
-	for _, mask := range outlived {
-		n += bits.OnesCount64(mask)
+	n, live := 0, liveCursor{topics: ts, topic: t, now: now, at: first}
+	for _, word := range order.SortedKeys(retained) {
+		before := uint64(1)<<(first-min(first, word<<topic.WordShift)) - 1 // all ones if the shift is 64 or more
+		n += bits.OnesCount64(retained[word] & before)
+		for off := range topic.OffsetsIn(word, retained[word]&t.Copied[word]&^before) {
+			if live.seek(off) != off { // earlier releases copied live messages too
+				n++
+			}
+		}
 	}
-	return uint64(n) * t.DeadLetterSize()
+	return uint64(n) * t.DeadLetterSize(), nil
 }

@@ -101,7 +101,7 @@ func TestImpossibleChangesAreRefused(t *testing.T) {
 	f.after(time.Second)
 	later, cancel := proto.Delayed{Delay: 20 * time.Second}, proto.Delayed{Cancel: true}
 	f.Want("already due", f.change(0, cancel), errs.Conflict)
-	f.Want("beyond the longest delay", f.change(1, proto.Delayed{Delay: 8 * 24 * time.Hour}), errs.BadRequest)
+	f.Want("beyond the longest delay", f.change(1, proto.Delayed{Delay: 367 * 24 * time.Hour}), errs.BadRequest)
 	f.change(1, later)
 	f.change(2, later)
 	f.Want("over the limit", f.change(3, later), errs.Overloaded)
