@@ -4,7 +4,7 @@ import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { readFrames } from "../../build/modules/frames.js";
 import { sendRows } from "../../build/modules/outbox-send.js";
-import { batchOf, newTopic, proxy, range, setEnv } from "./support.js";
+import { batchOf, cappedTopic, newTopic, proxy, range, setEnv } from "./support.js";
 
 const table = JSON.parse(readFileSync(new URL("../../../testdata/errors.json", import.meta.url), "utf8"));
 
@@ -74,9 +74,9 @@ test("a batch of outbox rows is refused as a whole", (t) => forEachCode(t, (row)
 }));
 
 test("the cluster's hint reaches a lone send and a batch", async () => {
-  const options = { delaySeconds: 400 * 86_400 };
-  await assert.rejects(newTopic().send(1, options), { hint: /docs\/http/ });
-  const { results } = await newTopic().sendBatch([{ payload: 1 }, { payload: 2, ...options }]).catch((error) => error);
+  const [jobs, options] = [await cappedTopic(), { delaySeconds: 8 * 86_400 }];
+  await assert.rejects(jobs.send(1, options), { hint: /docs\/http/ });
+  const { results } = await jobs.sendBatch([{ payload: 1 }, { payload: 2, ...options }]).catch((error) => error);
   assert.match(results[1].hint, /docs\/http/);
 });
 

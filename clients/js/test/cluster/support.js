@@ -24,6 +24,13 @@ export async function call(method, path, body) {
   return text && JSON.parse(text);
 }
 
+/** Returns a topic that refuses a delay above a day. */
+export async function cappedTopic() {
+  const capped = newTopic();
+  await call("PUT", `/v1/topics/${capped.name}`, { retentionMaxSeconds: 86_400 });
+  return capped;
+}
+
 export async function declared(settings, schema) {
   const made = newTopic(schema);
   await call("PUT", `/v1/topics/${made.name}`, {});

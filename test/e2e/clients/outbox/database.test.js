@@ -4,7 +4,7 @@ import { afterEach, test } from "node:test";
 import { Relay } from "../../../../clients/js/build/modules/outbox-relay.js";
 import { runWorker } from "../../../../clients/js/build/modules/worker.js";
 import {
-  flushOutbox, newTopic, OUTBOX_MIGRATION, OUTBOX_SCHEMA, pool, programs, range, startWorker, stored, transaction, until,
+  cappedTopic, flushOutbox, newTopic, OUTBOX_MIGRATION, OUTBOX_SCHEMA, pool, programs, range, startWorker, stored, transaction, until,
 } from "./support.js";
 
 const count = async (table) => (await pool.query(`SELECT FROM ${table}`)).rowCount;
@@ -68,7 +68,7 @@ test("the migration leaves an existing table in use, and a relay follows when it
 
 test("a flush reports the refused rows, also those of another relay", async (t) => {
   t.mock.method(console, "error", () => {});
-  const [first, second, tooLate] = [newTopic(), newTopic(), { delaySeconds: 400 * 86_400 }];
+  const [first, second, tooLate] = [await cappedTopic(), await cappedTopic(), { delaySeconds: 30 * 86_400 }];
   assert.deepEqual(await flushOutbox(pool), { refused: [] });
   await commit(first, 1, tooLate);
   await programs.JavaScript.run(["flush"]);

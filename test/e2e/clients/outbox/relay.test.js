@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { beforeEach, describe, test } from "node:test";
 import {
-  call, closedURL, declared, newTopic, pool, programs, proxy, range, startWorker, stored, topic as named, transaction, until,
+  call, cappedTopic, closedURL, declared, newTopic, pool, programs, proxy, range, startWorker, stored, topic as named, transaction, until,
 } from "./support.js";
 
 const rows = async () => (await pool.query("SELECT topic, error FROM tercet_outbox ORDER BY id")).rows;
@@ -91,14 +91,14 @@ describe(process.env.RELAY, () => {
   });
 
   test("a refused row stays with its error, and blocks nothing", async (t) => {
-    const topic = newTopic();
+    const topic = await cappedTopic();
     // Older clients wrote such rows.
     const invalid = [{ "vqs-retention-seconds": "1" }, { "tercet-durability": "some" }, { long: "x".repeat(20_000) }];
     for (const [i, headers] of invalid.entries()) {
       await commit(topic, [i + 1]);
       await pool.query("UPDATE tercet_outbox SET headers = headers || $1 WHERE body = $2", [headers, Buffer.from(`${i + 1}`)]);
     }
-    await commit(topic, [4], { delaySeconds: 400 * 86400 });
+    await commit(topic, [4], { delaySeconds: 30 * 86400 });
     await commit(topic, [5, "x".repeat(200_000), 6]);
     const { url } = await proxy(t, ({ body }, forward) => (body.length > 100_000 ? { status: 413 } : forward()));
     const stop = startRelay(t, { TERCET_URL: url });
