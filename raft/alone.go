@@ -110,7 +110,7 @@ func (n *Node) noteRival(ctx context.Context) {
 		})
 	}
 	asking.Wait()
-	n.directory.Rival.Store(cmp.Or(rivals...))
+	n.replica.Rival.Store(cmp.Or(rivals...))
 }
 
 // watchRivals runs on a node that once bootstrapped alone. A restored node has not, so it serves beside its origin.

@@ -154,7 +154,7 @@ func (n *Node) Ready() error {
 	if err := n.notReady(); err != nil {
 		return n.explain(err)
 	}
-	if err := n.directory.Rival.Load(); err != nil {
+	if err := n.replica.Rival.Load(); err != nil {
 		return err
 	}
 	return nil

@@ -12,7 +12,6 @@ import (
 
 	"tercet.dev/tercet/engine/progress"
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/sys/headroom"
 	"tercet.dev/tercet/raft/internal/catchup"
 	"tercet.dev/tercet/raft/internal/datadir"
@@ -101,8 +100,6 @@ type Directory struct {
 
 	refusing sync.Map // set of proto.NodeID whose ports refused the last redial
 	disks    atomic.Pointer[Disks]
-	// Rival is the error of every publish while this node is a cluster of one, and a listed peer is in another.
-	Rival atomic.Pointer[errs.Error]
 }
 
 type statusAt struct {

@@ -17,6 +17,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/notify"
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/catchup"
 	"tercet.dev/tercet/raft/internal/clock"
 	"tercet.dev/tercet/raft/internal/directory"
@@ -175,6 +176,8 @@ type Replica struct {
 	opensIn  atomic.Uint64
 	openTerm atomic.Uint64
 	stalled  atomic.Bool
+	// Rival is the error of every publish while this node is a cluster of one, and a listed peer is in another.
+	Rival atomic.Pointer[errs.Error]
 	// shortHandOverAt is when handOverIfShort last tried. Only stepPolicy uses it.
 	shortHandOverAt time.Time
 

@@ -70,7 +70,7 @@ func (r *Replica) refuse(kind proto.Kind, w proposal.Workload, stores bool, requ
 	if err := r.refuseOnLowMemory(w, stores); err != nil || !stores {
 		return err
 	}
-	if err := r.cfg.Directory.Rival.Load(); err != nil && !consumes(w) {
+	if err := r.Rival.Load(); err != nil && !consumes(w) {
 		return err
 	}
 	if require == proposal.AllZones {
