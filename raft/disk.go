@@ -44,7 +44,7 @@ func (n *Node) diskOf(id proto.NodeID) directory.Status {
 
 // noteDisk records what follows from the nodes' free space.
 func (n *Node) noteDisk() {
-	disks := directory.Disks{Spared: n.spared(), Crowded: n.replica.Engine.ReviewDeadLetters(n.diskRoom())}
+	disks := directory.Disks{Spared: n.spared()}
 	for _, id := range n.replica.Storing() {
 		c := n.diskOf(id)
 		if !c.DiskFull() || id == disks.Spared && id != n.id {

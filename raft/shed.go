@@ -22,7 +22,9 @@ const (
 func (n *Node) shed() {
 	rooms := newRooms(cmp.Or(n.cfg.test.shortageMin, shortageMin))
 	for n.tasks.Sleep(context.Background(), exchangeEvery) == nil {
-		room := rooms.add(n.diskRoom())
+		free := n.diskRoom()
+		n.replica.ReviewDeadLetters(free) // it can wait for Apply, which the exchange of statuses must not
+		room := rooms.add(free)
 		if _, leads := n.Leading(); leads {
 			n.shedTo(room)
 		}

@@ -13,8 +13,6 @@ type Disks struct {
 	Spared proto.NodeID
 	// Paused is set while this node must take no entries.
 	Paused bool
-	// Crowded has the topics that take no publishes, by name.
-	Crowded map[string]proto.Crowding
 }
 
 // SetDisks replaces the result of Disks.

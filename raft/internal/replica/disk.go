@@ -15,9 +15,9 @@ import (
 // commands that consume data may write, since they free space. When the reserve itself is nearly used up, they may move elements between
 // keys but not add any. A topic that its dead letters crowd is refused earlier.
 func (r *Replica) refuseOnFullDisk(w proposal.Workload) *errs.Error {
-	disks := r.cfg.Directory.Disks()
-	if o, ok := w.(*command.Op); ok && (o.Messages > 0 || o.Kind == proto.CmdUploadOpen) {
-		if c, crowded := disks.Crowded[string(o.Topic)]; crowded {
+	disks, crowded := r.cfg.Directory.Disks(), r.crowded.Load()
+	if o, ok := w.(*command.Op); ok && crowded != nil && (o.Messages > 0 || o.Kind == proto.CmdUploadOpen) {
+		if c, ok := (*crowded)[string(o.Topic)]; ok {
 			return diskFull("topic %q takes no publishes, because the dead letters of its group %q take %d MiB, more than the disks have left: "+
 				"repair the consumer and run %s, or drop them", o.Topic, c.Group, c.Bytes>>20+1,
 				shell.Code("tercet parked redrive %s %s --all", string(o.Topic), c.Group))
@@ -32,6 +32,11 @@ func (r *Replica) refuseOnFullDisk(w proposal.Workload) *errs.Error {
 		}
 	}
 	return diskFull("the disk of node %s has reached its reserve", disks.Full)
+}
+
+// ReviewDeadLetters finds the topics whose delivered dead letters take more than the room that the disks have left.
+func (r *Replica) ReviewDeadLetters(room uint64) {
+	r.crowded.Store(new(r.Engine.ReviewDeadLetters(room)))
 }
 
 func diskFull(format string, args ...any) *errs.Error {

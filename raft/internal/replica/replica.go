@@ -178,6 +178,8 @@ type Replica struct {
 	stalled  atomic.Bool
 	// Rival is the error of every publish while this node is a cluster of one, and a listed peer is in another.
 	Rival atomic.Pointer[errs.Error]
+	// crowded has the topics that take no publishes, by name.
+	crowded atomic.Pointer[map[string]proto.Crowding]
 	// shortHandOverAt is when handOverIfShort last tried. Only stepPolicy uses it.
 	shortHandOverAt time.Time
 
