@@ -102,12 +102,11 @@ func classifyReplicas(fields map[string]string, needed int64) (healthy, silent i
 			n, _ := strconv.ParseInt(text, 10, 64)
 			return n
 		}
-		// A replica is online while it loads its copy, but has confirmed no offset. It then reports once a second.
-		loading := number("offset") == 0 && fields["master_repl_offset"] != "0"
+		behind := number("lag") > replicaLagMax || number("offset") < needed // a healthy replica reports once a second
 		switch {
-		case !strings.Contains(about, "state=online") || loading:
+		case !strings.Contains(about, "state=online"), behind && number("offset") == 0: // it is online while it loads its copy
 			healthy--
-		case number("lag") > replicaLagMax || number("offset") < needed:
+		case behind:
 			healthy, silent = healthy-1, silent+1
 		}
 	}
@@ -135,7 +134,7 @@ func (l *publishBatchers) countReplicas(ctx context.Context, conn *dedicated, to
 	stored, _ := l.unconfirmed.Load(conn.position.id)
 	needed, _ := stored.(int64)
 	conn.replicas, conn.silent = classifyReplicas(fields, needed)
-	if conn.silent == 0 {
+	if conn.replicas > 0 || fields["connected_slaves"] == "0" {
 		l.unconfirmed.CompareAndDelete(conn.position.id, stored)
 	}
 	conn.countedAt, primary = time.Now(), fields["role"] == "master"

@@ -55,7 +55,7 @@ func TestPublishWaitsForAReplicaWhileOneIsConnected(t *testing.T) {
 
 func TestSyncingReplicasAreNotSilent(t *testing.T) {
 	healthy, silent := classifyReplicas(map[string]string{
-		"connected_slaves": "5", "master_repl_offset": "900",
+		"connected_slaves": "5",
 		"slave0": "ip=a,port=1,state=wait_bgsave,offset=0,lag=70",
 		"slave1": "ip=b,port=1,state=online,offset=0,lag=70",
 		"slave2": "ip=c,port=1,state=online,offset=800,lag=9,type=replica",

@@ -33,6 +33,12 @@ var installedLine = regexp.MustCompile(`snapshot installed.*`)
 // bytes that it fetched, or -1 for a release that does not log them.
 func catchUp(t *testing.T, c *harness.Cluster, n *harness.Node) (fetched int64) {
 	t.Helper()
+	return catchUpThen(t, c, n, func() {})
+}
+
+// catchUpThen is catchUp with a step between the install and the wait for the in-sync set.
+func catchUpThen(t *testing.T, c *harness.Cluster, n *harness.Node, installed func()) (fetched int64) {
+	t.Helper()
 	installs := func() []string {
 		log, _ := os.ReadFile(n.Log)
 		return installedLine.FindAllString(string(log), -1)
@@ -45,6 +51,7 @@ func catchUp(t *testing.T, c *harness.Cluster, n *harness.Node) (fetched int64) 
 		}
 		return nil
 	})
+	installed()
 	n.WaitReady()
 	c.WaitInSync(c.Zones()...)
 	line := installs()[before]
@@ -119,9 +126,9 @@ func TestCatchUpAndRepairsOnAnEightyPercentFullDisk(t *testing.T) {
 	n := c.Node("n3")
 	fill(t, c, "stored", 512<<20, nil)
 	leaveBehind(t, c, n)
-	giveBack := disk.Fill(size / 5)
+	// A node that is short of space stays out of the in-sync set, so it gets the space back after each install.
 	// The log's next segments take a part of that room. If the rest is too little, the node replaces its partly filled packs.
-	if fetched, deleted := catchUp(t, c, n), deletedLiveBytes(n); fetched-deleted > missedBytes*11/10 || deleted > missedBytes/2 {
+	if fetched, deleted := catchUpThen(t, c, n, disk.Fill(size/5)), deletedLiveBytes(n); fetched-deleted > missedBytes*11/10 || deleted > missedBytes/2 {
 		t.Errorf("the node missed %d bytes, deleted %d to make room, and fetched %d", missedBytes, deleted, fetched)
 	}
 
@@ -134,9 +141,7 @@ func TestCatchUpAndRepairsOnAnEightyPercentFullDisk(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		giveBack()
-		giveBack = disk.Fill(size / 5)
-		if fetched := catchUp(t, c, n); fetched > missedBytes { // at most the log since its checkpoint
+		if fetched := catchUpThen(t, c, n, disk.Fill(size/5)); fetched > missedBytes { // at most the log since its checkpoint
 			t.Errorf("without %s, the repair fetched %d bytes", lost, fetched)
 		}
 	}

@@ -34,7 +34,7 @@ test("the push helper, a worker's second thread, a sender and a worker trust it"
   t.after(() => clearInterval(alive));
   assert.equal((await exchangeInThread(probe)).status, 200);
   const code = `process.env.TERCET_CA = ${JSON.stringify(CA_FILE)};
-    const jobs = topic("${jobs.name}");
+    const jobs = topic("${newTopic().name}");
     return jobs.send(2).then(() => runWorker([jobs.handler("g", (n) => n === 2 && process.kill(process.pid))]))`;
   const worker = startProgram(t, code, { TERCET_CA: "" });
   assert.equal(await worker.status, 0, worker.output);
