@@ -56,11 +56,11 @@ func TestPublishWaitsForAReplicaWhileOneIsConnected(t *testing.T) {
 func TestSyncingReplicasAreNotSilent(t *testing.T) {
 	healthy, silent := classifyReplicas(map[string]string{
 		"connected_slaves": "5",
-		"slave0": "ip=a,port=1,state=wait_bgsave,offset=0,lag=70",
-		"slave1": "ip=b,port=1,state=online,offset=0,lag=70",
-		"slave2": "ip=c,port=1,state=online,offset=800,lag=9,type=replica",
-		"slave3": "ip=d,port=1,state=online,offset=400,lag=0",
-		"slave4": "ip=e,port=1,state=online,offset=500,lag=1",
+		"slave0":           "ip=a,port=1,state=wait_bgsave,offset=0,lag=70",
+		"slave1":           "ip=b,port=1,state=online,offset=0,lag=70",
+		"slave2":           "ip=c,port=1,state=online,offset=800,lag=9,type=replica",
+		"slave3":           "ip=d,port=1,state=online,offset=400,lag=0",
+		"slave4":           "ip=e,port=1,state=online,offset=500,lag=1",
 	}, 500)
 	if healthy != 1 || silent != 2 {
 		t.Errorf("%d healthy and %d silent", healthy, silent)

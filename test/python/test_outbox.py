@@ -15,7 +15,7 @@ from psycopg.rows import dict_row
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
-from support import receive, tercet
+from support import http, receive
 from tercet_queue import (
     Topic,
     flush_outbox,
@@ -118,7 +118,8 @@ class Synchronous(Case, unittest.TestCase):
         self.assert_sent("fits", "fits")
 
     def test_a_flush_reports_the_refused_rows(self):
-        tercet("topic", "create", self.topic.name, "--retention-max", "1d")
+        path = f"/v1/topics/{self.topic.name}"
+        http.put(path, json={"retentionMaxSeconds": 86400}).raise_for_status()
         with connect() as connection:
             self.topic.send_in_transaction(connection, "too late", delay=30 * 86400)
             self.topic.send_in_transaction(connection, "next")
