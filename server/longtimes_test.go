@@ -73,7 +73,7 @@ func TestLongDelays(t *testing.T) {
 	t.Parallel()
 	_, base := start(t, Options{Backend: newNode(t), VirtualClock: true})
 	m := manager{t, base}
-	m.do(200, "PUT", "/v1/topics/t", `{"retentionDefaultSeconds":`+inDays(166)+`}`, nil)
+	m.do(200, "PUT", "/v1/topics/t", `{"retentionDefaultSeconds":`+inDays(366)+`}`, nil)
 	large := bytes.Repeat([]byte("large"), 500_000)
 	sendMessage(t, base, "t", large, wire.HeaderDelay, inDays(300))
 	moved := sendMessage(t, base, "t", []byte("moved"), wire.HeaderDelay, "60", wire.HeaderIdempotencyKey, "k")
@@ -99,9 +99,9 @@ func TestLongDelays(t *testing.T) {
 
 	receipt := take(200*oneDay, []byte("moved"))
 	sendMessage(t, base, "t", []byte("repeat"), wire.HeaderIdempotencyKey, "k")
-	expect(t, change(receipt, `{"visibilityTimeoutSeconds":`+inDays(166)+`}`), 400, "extend_past_expiry")
+	expect(t, change(receipt, `{"visibilityTimeoutSeconds":`+inDays(366)+`}`), 400, "extend_past_expiry")
 	expect(t, change(receipt, `{"visibilityTimeoutSeconds":31622401,"release":true}`), 400, "invalid_body")
-	expect(t, change(receipt, `{"visibilityTimeoutSeconds":`+inDays(166)+`,"release":true}`), 400, "extend_past_expiry")
+	expect(t, change(receipt, `{"visibilityTimeoutSeconds":`+inDays(366)+`,"release":true}`), 400, "extend_past_expiry")
 	expect(t, change(receipt, `{"visibilityTimeoutSeconds":`+inDays(50)+`,"release":true,"reason":"later"}`), 200, "")
 
 	receipt = take(50*oneDay, []byte("moved"))
