@@ -131,6 +131,12 @@ paths:
           in: header
           schema: {type: integer, minimum: 0, maximum: 60, default: 0}
           description: How long to wait if there is no message. Not with a peek.
+        - name: Tercet-Receive-Ahead
+          in: header
+          schema: {type: integer, minimum: 0, maximum: 1, default: 0}
+          description: >-
+            With 1, the receive takes only first deliveries, and none if the group does not allow workers to buffer them. It cannot wait.
+            Start each message within 200 ms of the request, or release it with Tercet-Unstarted.
       responses:
         "200": {$ref: "#/components/responses/Delivered"}
         "204": {description: No message is ready.}
@@ -227,6 +233,13 @@ paths:
           description: >-
             With 1, a release says that the worker's stop has ended the handler. That uses up no delivery,
             at most three times for a message, and not if maxDeliveries is 1.
+        - &unstarted
+          name: Tercet-Unstarted
+          in: header
+          schema: {type: integer, minimum: 0, maximum: 1, default: 0}
+          description: >-
+            With 1, a release with a timeout of 0 undoes a delivery that no handler has seen. After its first delivery,
+            the message comes before the new ones.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/Extend"}}}
@@ -279,7 +292,7 @@ paths:
       operationId: changeVisibilityBatch
       summary: Extends or releases 1 to 100 leases.
       description: Needs the scope receive.
-      parameters: [*reject, *snooze, *interrupted]
+      parameters: [*reject, *snooze, *interrupted, *unstarted]
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/Leases", required: [visibilityTimeoutSeconds]}}}
@@ -393,6 +406,10 @@ components:
   responses:
     Delivered:
       description: The messages. If Accept names several formats, frames are preferred, then multipart/mixed, then NDJSON.
+      headers:
+        Tercet-Receive-Ahead:
+          schema: {type: integer, enum: [1]}
+          description: The group has more messages, and a worker may receive them ahead.
       content:
         application/json:
           schema: {type: object, required: [messages], properties: {messages: {type: array, items: {$ref: "#/components/schemas/Message"}}}}

@@ -400,7 +400,11 @@ func TestOpenAPIQueueHeaders(t *testing.T) {
 					headers = append(headers, "Content-Type", wire.MediaBatch)
 				}
 				s.send("t") // so that a long poll returns at once
-				r := s.request(id, "t g "+s.send("t"), cmp.Or(bodies[id], `{"visibilityTimeoutSeconds":1,"release":true}`), headers...)
+				body := cmp.Or(bodies[id], `{"visibilityTimeoutSeconds":1,"release":true}`)
+				if name == wire.HeaderUnstarted {
+					body = strings.Replace(body, ":1,", ":0,", 1)
+				}
+				r := s.request(id, "t g "+s.send("t"), body, headers...)
 				if got := r.code() != refusal; got != want {
 					t.Errorf("%s with %s: %q: %v", id, name, value, r)
 				}

@@ -31,6 +31,8 @@ type receiveOptions struct {
 	wait        int64
 	// confirmsSuspects is wire.HeaderConfirmsSuspects.
 	confirmsSuspects bool
+	// ahead is wire.HeaderReceiveAhead.
+	ahead bool
 }
 
 type format uint8
@@ -95,6 +97,13 @@ func parseReceive(h http.Header, byID bool) (d receiveOptions, e *errs.Error) {
 	if d.wait > 0 && d.visibility == 0 {
 		return d, errs.New(errs.InvalidHeader, "%s cannot be used with a peek (visibility timeout 0)", wire.HeaderWait)
 	}
+	ahead, e := numberHeader(h, wire.HeaderReceiveAhead, 0, 1, 0)
+	if e != nil {
+		return d, e
+	}
+	if d.ahead = ahead == 1; d.ahead && d.wait > 0 {
+		return d, errs.New(errs.InvalidHeader, "%s cannot be used with %s", wire.HeaderWait, wire.HeaderReceiveAhead)
+	}
 	switch value, present, e := singleHeader(h, wire.HeaderCursorFallback); {
 	case e != nil:
 		return d, e
@@ -115,13 +124,16 @@ func (x *exchange) receive() *errs.Error {
 	if d.visibility == 0 {
 		return x.peek(d)
 	}
+	if d.ahead && !x.receivesAhead() {
+		return x.deliver(d, nil)
+	}
 	if x.s.noteReceive != nil {
 		x.s.noteReceive(x.Topic, x.Group, d.deployment)
 	}
 	receive := proto.Receive{
 		Topic: x.Topic, Group: x.Group, Max: int(d.max), Visibility: time.Duration(d.visibility) * time.Second,
 		MaxConcurrency: int(d.concurrency), Deployment: d.deployment, Latest: d.latest, By: x.clientName(),
-		Existing: x.needsAdmission(),
+		Existing: x.needsAdmission(), Ahead: d.ahead,
 	}
 	if d.wait > 0 {
 		x.Op, x.LongPoll = request.OpReceiveWait, true
@@ -201,6 +213,9 @@ func (x *exchange) proposeReceive(p raft.Proposal) ([]proto.Delivery, *errs.Erro
 	}
 	if len(reply.Deliveries) == 0 && p.Wait > 0 && x.Draining() {
 		return nil, errs.New(errs.Draining, "the node is shutting down and has ended the long poll")
+	}
+	if reply.Count == proto.MoreAhead {
+		x.W.Header()[wire.HeaderReceiveAhead] = moreAhead
 	}
 	return reply.Deliveries, nil
 }

@@ -54,13 +54,7 @@ func (x *exchange) extend() *errs.Error {
 	}
 	handoff, e := x.readHandoff(&settle)
 	if e == nil {
-		e = x.readReject(&settle)
-	}
-	if e == nil {
-		e = x.readSnooze(&settle)
-	}
-	if e == nil {
-		e = x.readInterrupted(&settle)
+		e = x.readKindOfRelease(&settle)
 	}
 	var accepted int64
 	if e == nil {
@@ -81,6 +75,21 @@ func (x *exchange) extend() *errs.Error {
 	x.reportRejected(&settle, accepted)
 	io.WriteString(x.W, `{"success":true}`)
 	return nil
+}
+
+// readKindOfRelease applies the headers that make a release something other than a failure.
+func (x *exchange) readKindOfRelease(s *proto.Settle) *errs.Error {
+	e := x.readReject(s)
+	if e == nil {
+		e = x.readSnooze(s)
+	}
+	if e == nil {
+		e = x.readInterrupted(s)
+	}
+	if e == nil {
+		e = x.readUnstarted(s)
+	}
+	return e
 }
 
 // acknowledgeMany handles POST /api/v3/topic/{topic}/consumer/{group}/acknowledge.
@@ -138,13 +147,7 @@ func (x *exchange) extendMany() *errs.Error {
 	}
 	s, e := visibilityChange{*seconds, in.Release, in.Reason}.command(x)
 	if e == nil {
-		e = x.readReject(&s)
-	}
-	if e == nil {
-		e = x.readSnooze(&s)
-	}
-	if e == nil {
-		e = x.readInterrupted(&s)
+		e = x.readKindOfRelease(&s)
 	}
 	if e != nil {
 		return e

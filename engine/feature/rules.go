@@ -84,6 +84,7 @@ type Rules struct {
 	ReportsHeld           bool // a group's description counts the messages that wait for their keys
 	CancelsAtAnyTime      bool // a group can cancel a delayed message, and retry a cancelled one
 	MatchesShownErrors    bool // a filter on a dead letter's error also sees the text that stands in for a missing one
+	ReceivesAhead         bool // a worker may buffer first deliveries, and return those that it has not started
 }
 
 // RulesOf returns the rules of a level. The caller must not change them.
@@ -162,5 +163,6 @@ func resolve(level int) Rules {
 		ReportsHeld:           level >= Level11,
 		CancelsAtAnyTime:      level >= Level11,
 		MatchesShownErrors:    level >= Level11,
+		ReceivesAhead:         level >= Level11,
 	}
 }

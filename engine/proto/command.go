@@ -51,8 +51,11 @@ func appendPublishBody(b []byte, c *Publish) []byte {
 	return b
 }
 
-// receiveExisting is the flag bit for Receive.Existing.
-const receiveExisting = 4
+// The flag bits for Receive.Existing and Receive.Ahead.
+const (
+	receiveExisting = 4
+	receiveAhead    = 8
+)
 
 // AppendTo implements Command.
 func (c *Receive) AppendTo(b []byte) []byte {
@@ -63,7 +66,7 @@ func (c *Receive) AppendTo(b []byte) []byte {
 	b = binary.AppendUvarint(b, seconds(c.Visibility))
 	b = binary.AppendUvarint(b, uint64(max(c.MaxConcurrency, 0)))
 	b = codec.AppendBytes(b, c.Deployment)
-	return appendBy(append(b, Flags(c.Latest, c.Park, c.Existing)), c.By)
+	return appendBy(append(b, Flags(c.Latest, c.Park, c.Existing, c.Ahead)), c.By)
 }
 
 // appendBy appends the optional consumer name. It comes last, so commands written without it still decode.
@@ -185,6 +188,7 @@ type ReceiveView struct {
 	Max, MaxConcurrency      int
 	Visibility               int64
 	Latest, Park, Existing   bool
+	Ahead                    bool
 }
 
 // Parse reads the body of a Receive. An error is left in r.
@@ -194,8 +198,8 @@ func (v *ReceiveView) Parse(r *Reader) {
 	v.Visibility = int64(r.UpTo(visibilityLimit)) * 1000
 	v.MaxConcurrency = int(r.UpTo(1 << 31))
 	v.Deployment = r.Bytes()
-	flags := r.Flags(3)
-	v.Latest, v.Park, v.Existing = flags&1 != 0, flags&2 != 0, flags&receiveExisting != 0
+	flags := r.Flags(4)
+	v.Latest, v.Park, v.Existing, v.Ahead = flags&1 != 0, flags&2 != 0, flags&receiveExisting != 0, flags&receiveAhead != 0
 	v.By = r.by()
 }
 
@@ -315,7 +319,8 @@ func decodeReceive(r *Reader) Command {
 	var v ReceiveView
 	v.Parse(r)
 	return &Receive{Topic: string(v.Topic), Group: string(v.Group), Max: v.Max, Visibility: time.Duration(v.Visibility) * time.Millisecond,
-		MaxConcurrency: v.MaxConcurrency, Deployment: string(v.Deployment), Latest: v.Latest, Park: v.Park, Existing: v.Existing, By: string(v.By)}
+		MaxConcurrency: v.MaxConcurrency, Deployment: string(v.Deployment), Latest: v.Latest, Park: v.Park, Existing: v.Existing,
+		Ahead: v.Ahead, By: string(v.By)}
 }
 
 func decodeReceiveID(r *Reader) Command {

@@ -30,6 +30,8 @@ const (
 //   - errs.AlreadyAcknowledged if the group has finished with it in any way, as by cancelling it;
 //   - errs.LeasedElsewhere for the retry of a leased message;
 //   - errs.Conflict if the group has set the message aside.
+//
+// After CancelJob and EraseJob, Result.RetryAfter is how long a worker that has received ahead may still start one of them.
 type Job struct {
 	Topic, Group string
 	Op           JobOp

@@ -134,12 +134,17 @@ type Receive struct {
 	// Existing makes a missing topic or group an error (errs.TopicNotFound, errs.GroupNotFound) instead of creating it. It requires feature
 	// level ByLevel.
 	Existing bool
+	// Ahead takes only first deliveries, and none if the group does not let workers receive ahead. It requires feature level 11.
+	Ahead bool
 	// By names the consumer in the message's timeline, in at most limits.NameBytesMax bytes. Below feature level ByLevel it must be
 	// omitted.
 	By string
 
 	probe StreamProbe
 }
+
+// MoreAhead is the Result.Count of a Receive after which the consumer may ask for more with Receive.Ahead.
+const MoreAhead = 1
 
 // StreamProbe holds a stream command's arguments in the Receive that checks whether it would find nothing (see ParkProbe). It is not public
 // API.
@@ -238,6 +243,8 @@ const (
 	// Interrupt is a HandOff of a delivery that its worker's stop has ended. After limits.InterruptionsMax of them, and if MaxDeliveries
 	// is 1, it is a Release. It requires feature level 11.
 	Interrupt SettleOp = 12
+	// Return is a TakeBack after which a message that was never delivered comes before the new ones. It requires feature level 11.
+	Return SettleOp = 13
 )
 
 // Receipt is a decoded receipt handle. It identifies one delivery of a message to a group.

@@ -191,6 +191,10 @@ const (
 	ExpiredLeasesMax = 5
 	// InterruptionsMax bounds the deliveries of one message that a worker's stop ends without their counting as failed.
 	InterruptionsMax = 3
+	// BufferedMax is how long after its request a message that was received ahead may wait for a slot.
+	BufferedMax = 200 * time.Millisecond
+	// BufferedDeliveriesMin is the lowest maxDeliveries with which a group lets workers receive ahead.
+	BufferedDeliveriesMin = 5
 )
 
 // Delays.

@@ -9,6 +9,10 @@ const (
 	KeyNotSnoozed = "only the message is snoozed: pausing its key needs a message key, and a group with fair, ordered, keyConcurrency, keyRate or priorities"
 	// HeaderInterrupted is "1" on the release of a delivery that its worker's stop has ended.
 	HeaderInterrupted = "Tercet-Interrupted"
+	// HeaderReceiveAhead is "1" on a response after which a worker may receive ahead, and on the receive that does so.
+	HeaderReceiveAhead = "Tercet-Receive-Ahead"
+	// HeaderUnstarted is "1" on the release of messages that were received ahead, and that no handler has seen.
+	HeaderUnstarted = "Tercet-Unstarted"
 	// HeaderRunAlone marks the delivery of a suspect: a message that may be what kills its workers.
 	HeaderRunAlone = "Tercet-Run-Alone"
 	// HeaderExpiredLeases counts a delivered message's leases that have run out since its handler last returned.

@@ -8,6 +8,7 @@ import (
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/internal/request"
@@ -59,9 +60,18 @@ func changeJob(x *request.Context, op proto.JobOp) (any, *errs.Error) {
 	return inSlot(x, func(ctx context.Context) (any, *errs.Error) { return nil, applyJob(ctx, x, c) })
 }
 
+// proposeJob applies a command. It returns once no worker can start a cancelled message from its buffer any more.
+func proposeJob(ctx context.Context, x *request.Context, c *proto.Job) (raft.Reply, *errs.Error) {
+	reply, e := x.ProposeContext(ctx, raft.Proposal{Command: c.AppendTo(nil)})
+	if e == nil {
+		syncutil.Sleep(x.R.Context(), reply.RetryAfter)
+	}
+	return reply, e
+}
+
 // applyJob applies a command for one message.
 func applyJob(ctx context.Context, x *request.Context, c *proto.Job) *errs.Error {
-	reply, e := x.ProposeContext(ctx, raft.Proposal{Command: c.AppendTo(nil)})
+	reply, e := proposeJob(ctx, x, c)
 	if e != nil {
 		return e
 	}
@@ -142,7 +152,7 @@ func cancelJobs(x *request.Context) (any, *errs.Error) {
 
 // countChanged applies a command, and returns the number of messages whose state allowed it.
 func countChanged(ctx context.Context, x *request.Context, c *proto.Job) (n int, _ *errs.Error) {
-	reply, e := x.ProposeContext(ctx, raft.Proposal{Command: c.AppendTo(nil)})
+	reply, e := proposeJob(ctx, x, c)
 	for _, code := range reply.Codes {
 		if code == errs.OK {
 			n++

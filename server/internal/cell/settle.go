@@ -96,7 +96,7 @@ func (r *Router) changeJobs(ctx context.Context, p raft.Proposal) (raft.Reply, e
 			changed = changed || errs.From(failure).Outcome() == errs.Unknown
 			continue
 		}
-		changed = true
+		changed, out.RetryAfter = true, max(out.RetryAfter, replies[n].RetryAfter)
 		for k, i := range part.indexes {
 			out.Codes[i] = replies[n].Codes[k]
 		}

@@ -2,6 +2,7 @@ package queue
 
 import (
 	"slices"
+	"time"
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/groups/group"
@@ -32,7 +33,7 @@ func ChangeJobs(sh *shard.Shard, c *proto.Job, res *proto.Result) error {
 	g.Enter(c.Kind())
 	res.Codes = slices.Grow(res.Codes, len(c.IDs))
 	for _, id := range c.IDs {
-		code, err := changeJob(sh, g, c, id)
+		code, err := changeJob(sh, g, c, id, res)
 		if err != nil {
 			return err
 		}
@@ -44,7 +45,12 @@ func ChangeJobs(sh *shard.Shard, c *proto.Job, res *proto.Result) error {
 	return nil
 }
 
-func changeJob(sh *shard.Shard, g *group.Group, c *proto.Job, id proto.MessageID) (errs.Code, error) {
+// noteBuffered raises the result's RetryAfter to the time for which a worker may still start a message.
+func noteBuffered(res *proto.Result, g *group.Group, m *life.Message) {
+	res.RetryAfter = max(res.RetryAfter, time.Duration(g.Leases.BufferedFor(m))*time.Millisecond)
+}
+
+func changeJob(sh *shard.Shard, g *group.Group, c *proto.Job, id proto.MessageID, res *proto.Result) (errs.Code, error) {
 	off, stored, err := sh.Topics.OffsetOf(g.Topic, id)
 	if err != nil {
 		return errs.OK, err
@@ -66,6 +72,7 @@ func changeJob(sh *shard.Shard, g *group.Group, c *proto.Job, id proto.MessageID
 		return errs.LeasedElsewhere, nil
 	case c.DryRun:
 	case c.Op == proto.CancelJob:
+		noteBuffered(res, g, l)
 		g.Leases.Cancel(off, l)
 	default:
 		g.Leases.RetryNow(off, l)

@@ -22,7 +22,7 @@ func Lose(sh *shard.Shard, c *proto.Lose, res *proto.Result) error {
 	if t == nil {
 		return nil
 	}
-	codes, err := removeMessages(sh, t, c.IDs, proto.LostDamaged)
+	codes, err := removeMessages(sh, t, c.IDs, proto.LostDamaged, res)
 	for _, code := range codes {
 		if code == errs.OK {
 			res.Count++
@@ -38,19 +38,19 @@ func erase(sh *shard.Shard, c *proto.Job, res *proto.Result) (err error) {
 		res.Code = errs.TopicNotFound
 		return nil
 	}
-	res.Codes, err = removeMessages(sh, t, c.IDs, proto.Cancelled)
+	res.Codes, err = removeMessages(sh, t, c.IDs, proto.Cancelled, res)
 	return err
 }
 
 // removeMessages removes messages from a topic and all its groups, which count the unfinished ones under a reason. It
 // returns errs.OK or errs.MessageNotFound for each.
-func removeMessages(sh *shard.Shard, t *topic.Topic, ids []proto.MessageID, why proto.LossReason) (codes []errs.Code, _ error) {
+func removeMessages(sh *shard.Shard, t *topic.Topic, ids []proto.MessageID, why proto.LossReason, res *proto.Result) (codes []errs.Code, _ error) {
 	groups := group.Of(t).Sorted()
 	for _, g := range groups {
 		g.Fold()
 	}
 	for _, id := range ids {
-		removed, err := removeMessage(sh, t, groups, id, why)
+		removed, err := removeMessage(sh, t, groups, id, why, res)
 		if err != nil {
 			return nil, err
 		}
@@ -70,7 +70,7 @@ func removeMessages(sh *shard.Shard, t *topic.Topic, ids []proto.MessageID, why 
 	return codes, nil
 }
 
-func removeMessage(sh *shard.Shard, t *topic.Topic, groups []*group.Group, id proto.MessageID, why proto.LossReason) (bool, error) {
+func removeMessage(sh *shard.Shard, t *topic.Topic, groups []*group.Group, id proto.MessageID, why proto.LossReason, res *proto.Result) (bool, error) {
 	b, i, err := sh.Topics.ByID(t, id)
 	if err != nil {
 		return false, err
@@ -85,6 +85,7 @@ func removeMessage(sh *shard.Shard, t *topic.Topic, groups []*group.Group, id pr
 	for _, g := range groups {
 		g.Losses.BeforeRemove(b, i, why)
 		if l := g.Unacked.Find(off); l != nil {
+			noteBuffered(res, g, l)
 			g.Leases.Remove(off, l, why)
 			sh.Store.DirtyBytes.Add(24)
 		}

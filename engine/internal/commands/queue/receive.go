@@ -24,7 +24,7 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	var v proto.ReceiveView
 	v.Parse(r)
 	switch {
-	case r.Err() != nil || v.Max < 1 || v.Visibility <= 0:
+	case r.Err() != nil || v.Max < 1 || v.Visibility <= 0 || v.Ahead && !sh.Store.Rules().ReceivesAhead:
 		res.Code = errs.BadRequest
 		return nil
 	}
@@ -58,7 +58,8 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	if most > 0 {
 		room = min(room, most-g.Unacked.Inflight())
 	}
-	if g.Paused() {
+	allowsAhead := most == 0 && g.Leases.AllowsAhead()
+	if g.Paused() || v.Ahead && !allowsAhead {
 		room = 0
 	}
 	if len(v.Deployment) == 0 && g.Settings.Deployment != "" {
@@ -86,6 +87,10 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 			return err
 		}
 		room = len(ds)
+	default:
+		if ds, err = appendReturned(sh.Groups, g, &v, ds, room, &bytes, &skips, g.Unacked.Retry); err != nil {
+			return err
+		}
 	}
 	held := false
 	var left backlog.SkippedIterator
@@ -145,6 +150,9 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	g.Polls.RecheckIfAny() // the group's long polls must be rechecked when the new leases end
 	if len(ds) > 0 {
 		res.Deliveries, res.Revision = slices.Clone(ds), seal.Epoch
+		if allowsAhead && len(ds) == v.Max && g.Cursors.Next() < g.Topic.Next() && !slices.ContainsFunc(ds, isRetry) {
+			res.Count = proto.MoreAhead
+		}
 		g.Leases.FinishReceive(ds, v.By)
 		sh.Store.DirtyBytes.Add(int64(48 * len(ds)))
 		return nil
@@ -169,6 +177,8 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	return nil
 }
 
+func isRetry(d proto.Delivery) bool { return d.Count > 1 }
+
 // endEmpty ends a receive without messages. A long poll waits, and any other is to be repeated if it has stopped early.
 func endEmpty(gs *group.Set, g *group.Group, v *proto.ReceiveView, res *proto.Result, early bool) {
 	if v.Park {
@@ -190,6 +200,10 @@ func receiveDeployment(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds [
 	p, code, err := g.Deployments.Cursor(dep)
 	if code != errs.OK || err != nil {
 		res.Code = code
+		return ds, err
+	}
+	nextRetry := func() (uint64, *life.Message) { return g.Unacked.RetryOf(dep) }
+	if ds, err = appendReturned(gs, g, v, ds, room, bytes, skips, nextRetry); err != nil {
 		return ds, err
 	}
 	for len(ds) < room && g.Leases.HasRoom() && skips.Received > 0 {
@@ -221,7 +235,21 @@ func receiveDeployment(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds [
 			return ds, err
 		}
 	}
-	return appendRetries(gs, g, v, ds, room, bytes, skips, func() (uint64, *life.Message) { return g.Unacked.RetryOf(dep) })
+	return appendRetries(gs, g, v, ds, room, bytes, skips, nextRetry)
+}
+
+// appendReturned is appendRetries for the messages that workers have returned, which next returns first.
+func appendReturned(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Delivery, room int, bytes *proto.ReplyBudget,
+	skips *group.SkipBudget, next func() (uint64, *life.Message)) ([]proto.Delivery, error) {
+	if !g.Rules().ReceivesAhead {
+		return ds, nil
+	}
+	return appendRetries(gs, g, v, ds, room, bytes, skips, func() (uint64, *life.Message) {
+		if off, l := next(); l != nil && l.Returned() {
+			return off, l
+		}
+		return 0, nil
+	})
 }
 
 // appendRetries appends redeliveries to ds, in the order that next returns them.
@@ -229,7 +257,7 @@ func appendRetries(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []pro
 	skips *group.SkipBudget, next func() (uint64, *life.Message)) ([]proto.Delivery, error) {
 	for oneLast, fits, b := false, true, g.BlockHint(); fits && skips.Removed > 0 && len(ds) < room && g.Leases.HasRoomForRetry(); {
 		off, l := next()
-		if l == nil {
+		if l == nil || v.Ahead && !l.Returned() {
 			break
 		}
 		if g.Topic.Removed(off) {
@@ -402,11 +430,12 @@ func Settle(gs *group.Set, r *proto.Reader, res *proto.Result) error {
 	var v proto.SettleView
 	v.Parse(r)
 	switch {
-	case r.Failed || v.Count == 0 || len(v.Reason) > limits.ReasonBytesMax || v.Op < proto.Acknowledge || v.Op > proto.Interrupt || v.Op == proto.TakeBack && gs.Store.Level < feature.Level2 ||
+	case r.Failed || v.Count == 0 || len(v.Reason) > limits.ReasonBytesMax || v.Op < proto.Acknowledge || v.Op > proto.Return || v.Op == proto.TakeBack && gs.Store.Level < feature.Level2 ||
 		v.Op > proto.TakeBack && gs.Store.Level < proto.KeyLevel || v.Op == proto.Postpone && gs.Store.Level < feature.Level4 ||
 		v.Op == proto.Reject && gs.Store.Level < feature.Level9 || v.Op == proto.Snooze && gs.Store.Level < feature.Level10 ||
 		v.Op == proto.Offer && !feature.RulesOf(gs.Store.Level).ProvesCulprits ||
 		v.Op == proto.Interrupt && !feature.RulesOf(gs.Store.Level).ForgivesInterruptions ||
+		v.Op == proto.Return && !gs.Store.Rules().ReceivesAhead ||
 		v.Explained() && !gs.Store.Rules().DelaysHaveReasons:
 		res.Code = errs.BadRequest
 		return nil
@@ -484,6 +513,8 @@ func settle(gs *group.Set, g *group.Group, rc proto.Receipt, v *proto.SettleView
 		return g.Leases.SettleCancelled(rc.Offset, l, v), nil
 	case v.Op == proto.Offer:
 		g.Leases.Offer(rc.Offset, l)
+	case v.Op == proto.Return:
+		g.Leases.Return(rc.Offset, l)
 	case v.Op == proto.Interrupt:
 		g.Leases.Interrupt(rc.Offset, l, now+v.Visibility, v.Reason)
 	case v.Op == proto.Snooze:

@@ -266,7 +266,7 @@ func (d *DeadLetters) SettleLate(off uint64, m *life.Message, v *proto.SettleVie
 	case v.Op == proto.Acknowledge, v.Op == proto.AcknowledgeCoalesced:
 		g.Leases.acknowledgeOne(off, m)
 	case v.Op == proto.Release, v.Op == proto.Postpone, v.Op == proto.Reject, v.Op == proto.Snooze, v.Op == proto.Interrupt,
-		v.Op == proto.Extend && v.Visibility == 0:
+		v.Op == proto.Return, v.Op == proto.Extend && v.Visibility == 0:
 		g.Unacked.SetLastError(off, v.Reason)
 		g.Unacked.Apply(off, m, m.FailLate())
 	default:

@@ -75,6 +75,9 @@ func (l *Leases) recordLast(off uint64, m *life.Message, end int64) {
 	if p.Group != g.Inc || p.Off != off || p.Epoch != m.Epoch() {
 		p.By = nil
 	}
+	if m.Returned() {
+		end = m.DeliveredAt()
+	}
 	*p = PastLease{g.Inc, off, m.Epoch(), p.By, m.DeliveredAt(), min(end, now), m.Count(), m.Consumer()}
 }
 

@@ -111,6 +111,13 @@ func (m *Message) TakeBack(at int64) Effects {
 	return m.undeliver(takeBack, at)
 }
 
+// Return is TakeBack for a first delivery. The message is due before all others.
+func (m *Message) Return() Effects {
+	e := m.TakeBack(0)
+	m.deadline = 0
+	return e
+}
+
 func (m *Message) undeliver(ev event, at int64) Effects {
 	e := m.move(ev)
 	m.count--

@@ -183,6 +183,9 @@ func (m *Message) Released() bool { return released.has(m.state) }
 // Requeued reports whether the message has not been delivered since a redrive or a request to retry it.
 func (m *Message) Requeued() bool { return m.state == Requeued || m.state == RequeuedCoalesced }
 
+// Returned reports whether the message waits after Return.
+func (m *Message) Returned() bool { return m.Released() && m.count == 0 && m.deadline == 0 }
+
 // Coalesced reports whether the message waits to be acknowledged with another of its concurrency key.
 func (m *Message) Coalesced() bool { return coalesced.has(m.state) }
 
