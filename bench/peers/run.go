@@ -407,7 +407,7 @@ func (r *runner) measure(ctx context.Context, l line, who contender) (m measurem
 			}
 		case l.Worker != "":
 			run = func(hooks bench.Hooks) (*bench.Result, error) {
-				return runWorker(ctx, c, l.Worker, who.Way, w, func(pid int) { pids[clientProcess] = pid }, hooks)
+				return runWorker(ctx, c, l.Worker, w, func(pid int) { pids[clientProcess] = pid }, hooks)
 			}
 			fallthrough
 		default:

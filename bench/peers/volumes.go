@@ -150,7 +150,7 @@ func (t *lineTable) volumes() {
 	})
 	sends, jobs, peers := t.backlog/12, t.backlog/6, who(wayHTTP, sysValkey, sysPostgres)
 	t.addWorker("volume-send", javaScript, besideJavaScript+sendTitle+batchesCalls, peers, 50, 1, sends)
-	t.addWorker("volume-worker", javaScript, besideJavaScript+workerTitle, withReceiveAhead(peers), 0, 1, jobs)
+	t.addWorker("volume-worker", javaScript, besideJavaScript+workerTitle, peers, 0, 1, jobs)
 	t.addWorker("volume-send", golang, besideGo+sendTitle+batchesCalls, who(wayHTTP, sysPostgres), 50, 1, sends)
 	t.addWorker("volume-worker", golang, besideGo+workerTitle, who(wayHTTP, sysPostgres), 0, 1, jobs)
 	for i := range t.lines[first:] {

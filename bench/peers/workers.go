@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -50,13 +49,13 @@ func (t *lineTable) workers() {
 	beside := func(peers ...string) []contender {
 		return append([]contender{{sysTercet, wayHTTP}}, native(peers...)...)
 	}
-	add := func(language, title string, who, workers []contender) {
+	add := func(language, title string, who []contender) {
 		t.addWorker("send", language, title+sendTitle+batchesCalls, who, 50, 1, t.backlog/8)
 		t.addWorker("bulk", language, title+": bulk, two callers with 500 each", who, 2, 500, t.backlog/5)
-		t.addWorker("worker", language, title+workerTitle, workers, 0, 1, t.backlog/6)
+		t.addWorker("worker", language, title+workerTitle, who, 0, 1, t.backlog/6)
 	}
-	add(javaScript, besideJavaScript, beside(sysValkey, sysPostgres), withReceiveAhead(beside(sysValkey, sysPostgres)))
-	add(golang, besideGo, beside(sysPostgres), beside(sysPostgres))
+	add(javaScript, besideJavaScript, beside(sysValkey, sysPostgres))
+	add(golang, besideGo, beside(sysPostgres))
 	t.addWorker("worker", python, "Python beside Celery"+workerTitle, beside(sysValkey), 0, 1, t.backlog/32)
 }
 
@@ -68,11 +67,6 @@ const (
 	batchesCalls     = " (Tercet's client batches the calls; on Postgres each is a commit)"
 	workerTitle      = ": complete, 50 handlers"
 )
-
-// withReceiveAhead adds the first contender again, with the JavaScript worker's option.
-func withReceiveAhead(who []contender) []contender {
-	return slices.Insert(slices.Clone(who), 1, contender{who[0].System, wayReceiveAhead})
-}
 
 // addWorker adds a workload that sends jobs, or drains them if it has no callers.
 func (t *lineTable) addWorker(name, language, title string, who []contender, callers, batch int, jobs int64) {
@@ -102,7 +96,7 @@ func workerCommand(ctx context.Context, language string) (*exec.Cmd, error) {
 }
 
 // runWorker sends jobs, or stores a backlog and drains it, with a process whose pid it passes to started. The first fifth is the warm-up.
-func runWorker(ctx context.Context, c cluster, language, way string, w bench.Workload, started func(pid int), hooks bench.Hooks) (*bench.Result, error) {
+func runWorker(ctx context.Context, c cluster, language string, w bench.Workload, started func(pid int), hooks bench.Hooks) (*bench.Result, error) {
 	cmd, err := workerCommand(ctx, language)
 	if err != nil {
 		return nil, err
@@ -133,9 +127,6 @@ func runWorker(ctx context.Context, c cluster, language, way string, w bench.Wor
 		cmd.Args = append(cmd.Args, fmt.Sprint(w.Batch))
 	}
 	cmd.Env, cmd.Stderr = append(launch.Environment(), "PYTHONPATH=clients/python/src"), &stderr
-	if way == wayReceiveAhead {
-		cmd.Env = append(cmd.Env, "RECEIVE_AHEAD=1")
-	}
 	if own := c.credentials(); own.tls != nil {
 		cmd.Env = append(cmd.Env, "TERCET_CA="+own.certificate.File, "TERCET_TOKEN="+own.token)
 	}

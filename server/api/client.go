@@ -17,6 +17,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -295,7 +296,9 @@ func (c *Client) do(ctx context.Context, q request) (res *http.Response, unknown
 		if q.body, err = json.Marshal(q.document); err != nil {
 			return nil, false, err
 		}
-		q.header = http.Header{"Content-Type": {wire.MediaJSON}}
+		header := http.Header{"Content-Type": {wire.MediaJSON}}
+		maps.Copy(header, q.header)
+		q.header = header
 	}
 	var begun time.Time
 	if q.failover != "" {

@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -60,26 +59,19 @@ func (c *Client) HandOffFor(ctx context.Context, topic, group, receipt string, d
 
 // Interrupt releases a message whose handler the worker's stop has ended. The reason is recorded if that uses up a delivery.
 func (c *Client) Interrupt(ctx context.Context, topic, group, receipt, reason string) error {
-	body, err := json.Marshal(wire.Extend{Release: true, Reason: reason})
-	if err != nil {
-		return err
-	}
 	return c.json(ctx, request{
-		method: http.MethodPatch, path: leasePath(topic, group, receipt), body: body, copies: true,
-		header: http.Header{"Content-Type": {wire.MediaJSON}, wire.HeaderInterrupted: {"1"}},
+		method: http.MethodPatch, path: leasePath(topic, group, receipt), copies: true,
+		header: http.Header{wire.HeaderInterrupted: {"1"}}, document: wire.Extend{Release: true, Reason: reason},
 	}, nil)
 }
 
 func (c *Client) snooze(ctx context.Context, path string, s SnoozeError, header http.Header) (warning string, _ error) {
-	header["Content-Type"], header[wire.HeaderSnooze] = []string{wire.MediaJSON}, []string{"1"}
+	header[wire.HeaderSnooze] = []string{"1"}
 	if s.Key {
 		header[wire.HeaderSnooze] = []string{wire.SnoozeKey}
 	}
-	body, err := json.Marshal(wire.Extend{VisibilityTimeoutSeconds: int64(s.Delay / time.Second), Release: true, Reason: s.Reason})
-	if err != nil {
-		return "", err
-	}
-	res, _, err := c.do(ctx, request{method: http.MethodPatch, path: path, header: header, body: body, repeatable: true, copies: true})
+	release := wire.Extend{VisibilityTimeoutSeconds: int64(s.Delay / time.Second), Release: true, Reason: s.Reason}
+	res, _, err := c.do(ctx, request{method: http.MethodPatch, path: path, header: header, document: release, repeatable: true, copies: true})
 	if err != nil {
 		return "", err
 	}

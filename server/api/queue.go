@@ -271,6 +271,8 @@ type ReceiveOptions struct {
 	WorkerGroups []string
 	// ConfirmsSuspects promises to extend the lease of a suspect before its handler starts. Until then the lease counts for nothing.
 	ConfirmsSuspects bool
+	// Ahead asks for messages that may wait in a buffer. It follows Deliveries.MoreAhead, and has no Wait.
+	Ahead bool
 	// Trace observes the receive's attempts. Unlike a trace in the context, it does not see the checks of a silent server.
 	Trace *httptrace.ClientTrace
 	// Left, if set, is called when the client leaves the receive's server as silent or unready. The receive goes on.
@@ -304,6 +306,9 @@ func (o *ReceiveOptions) header() http.Header {
 	if o.ConfirmsSuspects {
 		h[wire.HeaderConfirmsSuspects] = []string{"1"}
 	}
+	if o.Ahead {
+		h[wire.HeaderReceiveAhead] = []string{"1"}
+	}
 	if o.Latest {
 		h[wire.HeaderCursorFallback] = []string{"latest"}
 	} else if o.Earliest {
@@ -332,6 +337,8 @@ type Deliveries struct {
 	// Repeated reports that an earlier attempt at the same request went without an answer. Messages that it leased never
 	// arrived; they are delivered again when their lease is over.
 	Repeated bool
+	// MoreAhead reports that the group has more messages, which a worker may receive ahead.
+	MoreAhead bool
 
 	body   io.ReadCloser // nil without messages
 	frames *wire.Reader
@@ -415,7 +422,10 @@ func (c *Client) deliveries(ctx context.Context, path string, o ReceiveOptions) 
 		res.Body.Close()
 		return &Deliveries{Repeated: unknown}, nil
 	}
-	return &Deliveries{Repeated: unknown, body: res.Body, frames: wire.NewReader(res.Body, limits.LargeMessageBytesMax+frameOverhead)}, nil
+	return &Deliveries{
+		Repeated: unknown, MoreAhead: res.Header.Get(wire.HeaderReceiveAhead) == "1",
+		body: res.Body, frames: wire.NewReader(res.Body, limits.LargeMessageBytesMax+frameOverhead),
+	}, nil
 }
 
 // Receive leases messages. Without one, Next returns io.EOF at once.
@@ -449,19 +459,25 @@ func (c *Client) Acknowledge(ctx context.Context, topic, group, receipt string) 
 // AcknowledgeAll settles up to limits.ReceiveBatchMax messages by one request, as Acknowledge does one. The error names the
 // first that was refused; the others are settled. As with Complete, a message into which others were coalesced is released.
 func (c *Client) AcknowledgeAll(ctx context.Context, topic, group string, receipts []string) error {
-	return c.settleAll(ctx, topic, group, "/acknowledge", "acknowledged", wire.Leases{ReceiptHandles: receipts})
+	return c.settleAll(ctx, topic, group, "/acknowledge", "acknowledged", nil, wire.Leases{ReceiptHandles: receipts})
 }
 
 // ExtendAll makes up to limits.ReceiveBatchMax leases end d from now by one request, as Extend does one. The error names the
 // first that was refused; the others are extended.
 func (c *Client) ExtendAll(ctx context.Context, topic, group string, receipts []string, d time.Duration) error {
 	whole := int64(d / time.Second)
-	return c.settleAll(ctx, topic, group, "/extend", "extended", wire.Leases{ReceiptHandles: receipts, VisibilityTimeoutSeconds: &whole})
+	return c.settleAll(ctx, topic, group, "/extend", "extended", nil, wire.Leases{ReceiptHandles: receipts, VisibilityTimeoutSeconds: &whole})
 }
 
-func (c *Client) settleAll(ctx context.Context, topic, group, action, done string, leases wire.Leases) error {
+// ReturnAll undoes up to limits.ReceiveBatchMax deliveries that were received ahead, and that no handler has seen.
+func (c *Client) ReturnAll(ctx context.Context, topic, group string, receipts []string) error {
+	leases := wire.Leases{ReceiptHandles: receipts, VisibilityTimeoutSeconds: new(int64), Release: true}
+	return c.settleAll(ctx, topic, group, "/extend", "returned", http.Header{wire.HeaderUnstarted: {"1"}}, leases)
+}
+
+func (c *Client) settleAll(ctx context.Context, topic, group, action, done string, h http.Header, leases wire.Leases) error {
 	res, unknown, err := c.do(ctx, request{
-		method: http.MethodPost, path: groupPath(topic, group) + action, document: leases, repeatable: true, copies: true, short: true,
+		method: http.MethodPost, path: groupPath(topic, group) + action, header: h, document: leases, repeatable: true, copies: true, short: true,
 	})
 	if err != nil {
 		return err

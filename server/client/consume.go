@@ -77,6 +77,9 @@ type ConsumeOptions struct {
 	// Start says where a new group begins: "beginning" or "end". The default is the oldest message, too. But unless a manifest
 	// declares the group, Consume then waits instead of creating one that would run finished messages again.
 	Start string
+	// NoReceiveAhead makes the consumer lease a message only once a handler is free. By default it buffers a backlog of
+	// quick jobs for up to 200 ms, in a group without order, fairness, priorities or limits.
+	NoReceiveAhead bool
 }
 
 // Consume delivers the messages of a topic to handler until ctx ends. Consumers with the same group share the messages; each
@@ -97,6 +100,7 @@ func (c *Client) Consume(ctx context.Context, topic, group string, handler Handl
 		Client: c.api, Topic: topic, Group: group, Suspects: c.suspects, Groups: c.groups,
 		Latest: opts.Start == "end", Earliest: opts.Start == "beginning",
 		Concurrency:     cmp.Or(opts.Concurrency, 1),
+		ReceiveAhead:    !opts.NoReceiveAhead,
 		Lease:           roundUp(cmp.Or(opts.Lease, limits.VisibilityDefault)),
 		ShutdownTimeout: cmp.Or(opts.ShutdownTimeout, worker.ShutdownTimeoutDefault),
 		Log:             cmp.Or(opts.Logger, slog.Default()).With("topic", topic, "group", group),

@@ -1,29 +1,48 @@
-// Sizes the buffer of a worker that receives ahead.
+// Decides whether a worker receives a group's messages ahead, and how many.
 
 /** The buffer holds about as many messages as the handlers finish in this time. */
 const WINDOW_MS = 10;
-/** A buffered message that has waited for this long is handed back, so that an idle worker can take it. */
-export const BUFFERED_MAX_MS = 100;
+/** A quick job ends within this time. */
+const QUICK_MS = 25;
+/** A buffered message is given back if it has no slot this long after its request. A cancel waits for that. */
+export const BUFFERED_MAX_MS = 200;
 
-/** Counts the jobs of one type that have just finished. */
-export class Completions {
+export class Ahead {
+  /** The node's last response has invited the worker to receive ahead. */
+  invited = false;
+  /** The messages that its receives in flight ask for. */
+  requested = 0;
+  private readonly option: boolean | undefined;
   private window = 0;
   private current = 0;
   private previous = 0;
 
-  add(): void {
-    this.advance();
+  /** `option` is the worker's `receiveAhead`. */
+  constructor(option: boolean | undefined) {
+    this.option = option;
+  }
+
+  /** Counts a job that has just finished. */
+  add(began: number): void {
+    const now = performance.now();
+    if (!(this.option ?? now - began <= QUICK_MS)) return;
+    this.advance(now);
     this.current++;
   }
 
-  /** Returns the count of this window or the last, whichever is higher. */
-  recent(): number {
-    this.advance();
+  /** Reports whether the group's messages may wait in the buffer now. */
+  allowed(): boolean {
+    return this.option ?? (this.invited && this.size() > 0);
+  }
+
+  /** Returns the size of the buffer: the jobs of this window or the last, whichever are more. */
+  size(): number {
+    this.advance(performance.now());
     return Math.max(this.current, this.previous);
   }
 
-  private advance(): void {
-    const window = Math.floor(performance.now() / WINDOW_MS);
+  private advance(now: number): void {
+    const window = Math.floor(now / WINDOW_MS);
     if (window === this.window) return;
     this.previous = window === this.window + 1 ? this.current : 0;
     [this.window, this.current] = [window, 0];

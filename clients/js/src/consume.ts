@@ -13,6 +13,8 @@ export type ConsumeOptions = HandlerOptions & {
   signal?: AbortSignal;
   /** How long its handlers may then continue. */
   shutdownTimeoutSeconds?: number;
+  /** As for `runWorker`. */
+  receiveAhead?: boolean;
 };
 
 /** Runs until `options.signal` is aborted. It outlasts outages, and throws for a wrong token, name or setting. */
@@ -22,9 +24,10 @@ export async function consume<T>(
   handler: (payload: T, context: Context) => unknown,
   options: ConsumeOptions = {},
 ): Promise<void> {
-  const { concurrency = 1, shutdownTimeoutSeconds = 15, signal } = options;
+  const { concurrency = 1, shutdownTimeoutSeconds = 15, receiveAhead, signal } = options;
   if (!group || typeof handler !== "function") throw new TypeError("consume needs a topic, a group and a handler");
   checkOptions(options);
   const run = (body: Buffer, _: string, context: Context): unknown => handler(fromJSON(body) as T, context);
-  await new Scheduler([{ topic, group, options, run, encode: toJSON }], Math.floor(concurrency)).run(signal, shutdownTimeoutSeconds);
+  const scheduler = new Scheduler([{ topic, group, options, run, encode: toJSON }], Math.floor(concurrency), receiveAhead);
+  await scheduler.run(signal, shutdownTimeoutSeconds);
 }

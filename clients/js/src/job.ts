@@ -34,7 +34,7 @@ export async function runJob(
     const retry = interrupted ? { afterSeconds: 0 } : chooseRetry(handler, message, error);
     if ("afterSeconds" in retry) return () => lease.release(Math.ceil(retry.afterSeconds), describe(error), isFinal(error));
   }
-  return lease.acknowledge;
+  return () => lease.acknowledge();
 }
 
 function chooseRetry({ options }: Handler, message: Delivery, error: unknown): Retry {

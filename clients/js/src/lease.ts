@@ -15,39 +15,13 @@ const RENEWAL_TICK_MS = 100;
 const RENEWAL_INTERVAL_MAX_MS = 5000 - RENEWAL_TICK_MS;
 const BLOCKED_MS = 400;
 
-export type Lease = {
-  /** Aborted when the lease is lost, or the message is cancelled. */
-  cancel: AbortController;
-  acknowledge: () => Promise<void>;
-  release: (afterSeconds: number, reason: string, final?: boolean) => Promise<void>;
-  snooze: (wanted: Snooze) => Promise<void>;
-  /** Hands the message off, or else releases it, which uses up a delivery. */
-  giveBack: () => Promise<void>;
-  /** Hands the message off with a delay. If that fails, its lease runs out. */
-  postpone: (seconds: number) => Promise<void>;
-  /** Releases a message whose handler the worker's stop has ended. */
-  interrupt: (reason: string) => Promise<void>;
-  /** Renews a suspect's lease, which counts against it from then on. It reports whether the handler may start. */
-  confirm: () => Promise<boolean>;
-  /** Reports whether the message was handed off. If not, the lease is still held. */
-  handOff: () => Promise<boolean>;
-  isLost: () => boolean;
-};
+type Batch = { leases: Lease[]; done: Promise<void>; send: () => void };
 
-type Held = {
-  group: Group;
-  message: Message;
-  cancel: AbortController;
-  /** When the last renewal was sent, and when the last one succeeded. */
-  renewedAt: number;
-  confirmedAt: number;
-  lost: boolean;
-  /** Set once the lease is being ended. It is renewed until that succeeds. */
-  ended: Promise<void> | undefined;
-};
-
-const held = new Set<Held>();
-const acknowledging = new Map<Group, { leases: Held[]; done: Promise<void>; send: () => void }>();
+const held = new Set<Lease>();
+/** Each function sends a batch that is being collected. */
+const unsent = new Set<() => void>();
+const acknowledge = inBatches(acknowledgeAll);
+const putBack = inBatches(putBackAll);
 let ticker: ReturnType<typeof setInterval> | undefined;
 let lastTick = 0;
 let tickBefore = 0;
@@ -55,60 +29,93 @@ let tickBefore = 0;
 const isBlocked = (): boolean => performance.now() - lastTick > BLOCKED_MS;
 const route: Route = () => (isBlocked() ? { exchange: exchangeInThread } : {});
 
-/** Renews a message's lease until it is acknowledged, released or given back. */
-export function hold(group: Group, message: Message): Lease {
-  if (held.size === 0) {
-    tickBefore = lastTick = performance.now();
-    ticker = setInterval(tick, RENEWAL_TICK_MS);
+/** A lease that is renewed until it is acknowledged, released or given back. */
+export class Lease {
+  readonly group: Group;
+  readonly message: Message;
+  /** Aborted when the lease is lost, or the message is cancelled. */
+  readonly cancel: AbortController = new AbortController();
+  /** When the last renewal was sent, and when the last one succeeded. */
+  renewedAt: number;
+  confirmedAt: number;
+  lost = false;
+  /** Set once the lease is being ended. It is renewed until that succeeds. */
+  ended: Promise<void> | undefined;
+
+  constructor(group: Group, message: Message) {
+    if (held.size === 0) {
+      tickBefore = lastTick = performance.now();
+      ticker = setInterval(tick, RENEWAL_TICK_MS);
+    }
+    this.group = group;
+    this.message = message;
+    this.renewedAt = tickBefore; // the message may have waited in its socket while the event loop was blocked
+    this.confirmedAt = lastTick;
+    held.add(this);
   }
-  // The message may have waited in its socket while the event loop was blocked.
-  const cancel = new AbortController();
-  const lease: Held = { group, message, cancel, renewedAt: tickBefore, confirmedAt: lastTick, lost: false, ended: undefined };
-  held.add(lease);
-  return {
-    cancel,
-    acknowledge: () => end(lease, acknowledge),
-    release: (seconds, reason, final = false) =>
-      end(lease, async () => forget(lease, await extend(route, group, message, seconds, { reason, final }))),
-    snooze: (wanted) => end(lease, async () => forget(lease, await snooze(route, group, message, wanted))),
-    giveBack: () => end(lease, giveBack),
-    postpone: (seconds) =>
-      end(lease, async () => {
-        forget(lease, undefined); // a renewal would confirm a suspect
-        await handOff(group, message.receipt, seconds);
-      }),
-    interrupt: (reason) =>
-      end(lease, async () => forget(lease, await extend(route, group, message, 0, { reason, interrupted: true }))),
-    confirm: async () => {
-      const failure = await extend(route, group, message, group.leaseSeconds);
-      return !failure || failure.code === "extend_past_expiry";
-    },
-    handOff: () => tryHandOff(lease),
-    isLost: () => lease.lost,
-  };
+
+  acknowledge(): Promise<void> {
+    return end(this, acknowledge);
+  }
+
+  release(afterSeconds: number, reason: string, final: boolean = false): Promise<void> {
+    return end(this, async () => forget(this, await extend(route, this.group, this.message, afterSeconds, { reason, final })));
+  }
+
+  snooze(wanted: Snooze): Promise<void> {
+    return end(this, async () => forget(this, await snooze(route, this.group, this.message, wanted)));
+  }
+
+  /** Hands the message off, or else releases it, which uses up a delivery. */
+  giveBack(): Promise<void> {
+    return end(this, async () => {
+      const done = await this.handOff();
+      if (!done) forget(this, await extend(route, this.group, this.message, 0, { reason: "" }));
+    });
+  }
+
+  /** Returns a message that was received ahead at the node's invitation. It keeps its place in the group. */
+  putBack(): Promise<void> {
+    return end(this, putBack);
+  }
+
+  /** Hands the message off with a delay. If that fails, its lease runs out. */
+  postpone(seconds: number): Promise<void> {
+    return end(this, async () => {
+      forget(this, undefined); // a renewal would confirm a suspect
+      await handOff(this.group, this.message.receipt, seconds);
+    });
+  }
+
+  /** Releases a message whose handler the worker's stop has ended. */
+  interrupt(reason: string): Promise<void> {
+    return end(this, async () => forget(this, await extend(route, this.group, this.message, 0, { reason, interrupted: true })));
+  }
+
+  /** Renews a suspect's lease, which counts against it from then on. It reports whether the handler may start. */
+  async confirm(): Promise<boolean> {
+    const failure = await extend(route, this.group, this.message, this.group.leaseSeconds);
+    return !failure || failure.code === "extend_past_expiry";
+  }
+
+  /** Reports whether the message was handed off. If not, the lease is still held. */
+  async handOff(): Promise<boolean> {
+    const done = await handOff(this.group, this.message.receipt, 0);
+    if (done) forget(this, undefined);
+    return done;
+  }
 }
 
-function end(lease: Held, request: (lease: Held) => Promise<void>): Promise<void> {
+function end(lease: Lease, request: (lease: Lease) => Promise<void>): Promise<void> {
   lease.ended ??= request(lease);
   if (isBlocked()) {
-    acknowledging.forEach((batch) => batch.send());
+    unsent.forEach((send) => send());
     renewDue(lease);
   }
   return lease.ended;
 }
 
-async function giveBack(lease: Held): Promise<void> {
-  const done = await tryHandOff(lease);
-  if (!done) forget(lease, await extend(route, lease.group, lease.message, 0, { reason: "" }));
-}
-
-async function tryHandOff(lease: Held): Promise<boolean> {
-  const done = await handOff(lease.group, lease.message.receipt, 0);
-  if (done) forget(lease, undefined);
-  return done;
-}
-
-function forget(lease: Held, failure: Failure | undefined): void {
+function forget(lease: Lease, failure: Failure | undefined): void {
   held.delete(lease);
   if (held.size === 0) clearInterval(ticker);
   // A message is not found if an earlier attempt has acknowledged it.
@@ -117,26 +124,37 @@ function forget(lease: Held, failure: Failure | undefined): void {
   }
 }
 
-/** Makes one request for the messages that finish in the same turn of the event loop. */
-function acknowledge(lease: Held): Promise<void> {
-  const { group } = lease;
-  let batch = acknowledging.get(group);
-  if (!batch) {
-    const leases: Held[] = [];
-    const { promise: done, resolve } = Promise.withResolvers<void>();
-    const send = (): void => {
-      clearImmediate(immediate);
-      acknowledging.delete(group);
-      resolve(acknowledgeAll(group, leases));
-    };
-    const immediate = setImmediate(send);
-    acknowledging.set(group, (batch = { leases, done, send }));
-  }
-  if (batch.leases.push(lease) === BATCH_MAX) batch.send();
-  return batch.done;
+/** Returns a function that makes one request for the leases of a group that end in the same turn of the event loop. */
+function inBatches(request: (group: Group, leases: Lease[]) => Promise<void>): (lease: Lease) => Promise<void> {
+  const batches = new Map<Group, Batch>();
+  return (lease) => {
+    const { group } = lease;
+    let batch = batches.get(group);
+    if (!batch) {
+      const leases: Lease[] = [];
+      const { promise: done, resolve } = Promise.withResolvers<void>();
+      const send = (): void => {
+        clearImmediate(immediate);
+        batches.delete(group);
+        unsent.delete(send);
+        resolve(request(group, leases));
+      };
+      const immediate = setImmediate(send);
+      unsent.add(send);
+      batches.set(group, (batch = { leases, done, send }));
+    }
+    if (batch.leases.push(lease) === BATCH_MAX) batch.send();
+    return batch.done;
+  };
 }
 
-async function acknowledgeAll(group: Group, leases: Held[]): Promise<void> {
+async function putBackAll(group: Group, leases: Lease[]): Promise<void> {
+  const fields = { visibilityTimeoutSeconds: 0, release: true, unstarted: true };
+  const failures = await change(route, group, "extend", leases.map(({ message }) => message), fields);
+  for (const lease of leases) forget(lease, failureOf(lease, failures));
+}
+
+async function acknowledgeAll(group: Group, leases: Lease[]): Promise<void> {
   const failures = await change(route, group, "acknowledge", leases.map(({ message }) => message));
   for (const lease of leases) {
     let failure = failureOf(lease, failures);
@@ -158,9 +176,9 @@ function tick(): void {
   [tickBefore, lastTick] = [lastTick, now];
 }
 
-function renewDue(except?: Held): void {
+function renewDue(except?: Lease): void {
   const now = performance.now();
-  const due = new Map<Group, Held[]>();
+  const due = new Map<Group, Lease[]>();
   held.forEach((lease) => {
     const interval = Math.min((lease.group.leaseSeconds * 1000) / 3, RENEWAL_INTERVAL_MAX_MS);
     if (lease === except || lease.lost || now - lease.renewedAt < interval) return;
@@ -172,7 +190,7 @@ function renewDue(except?: Held): void {
   });
 }
 
-async function renew(group: Group, leases: Held[]): Promise<void> {
+async function renew(group: Group, leases: Lease[]): Promise<void> {
   const messages = leases.map(({ message }) => message);
   const failures = await change(route, group, "extend", messages, { visibilityTimeoutSeconds: group.leaseSeconds });
   leases.forEach(async (lease) => {
@@ -186,11 +204,11 @@ async function renew(group: Group, leases: Held[]): Promise<void> {
 
 const lostError = (why: string): Error => new Error(`the lease is lost: ${why}`);
 
-function lose(lease: Held, reason: () => Error): void {
+function lose(lease: Lease, reason: () => Error): void {
   if (!lease.lost && !lease.ended) lease.cancel.abort(reason());
   lease.lost = true;
 }
 
-function failureOf({ message }: Held, failures: Failure[]): Failure | undefined {
+function failureOf({ message }: Lease, failures: Failure[]): Failure | undefined {
   return failures.find(({ receiptHandle }) => receiptHandle === message.receipt);
 }

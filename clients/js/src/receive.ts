@@ -1,6 +1,7 @@
 // Receives a batch of messages.
 import { hostname } from "node:os";
 import { poll, topicPath } from "./client.js";
+import type { Parse } from "./client.js";
 import { BATCH_MAX, BATCH_TYPE, field, readFrames } from "./frames.js";
 import { CAN_HALF_CLOSE } from "./http.js";
 import { SUSPECT_FROM } from "./suspects.js";
@@ -40,18 +41,23 @@ export type Poll = {
   count: number;
   /** Above 0, it is a long poll. */
   waitSeconds: number;
+  /** Takes only messages that may wait in a buffer. */
+  ahead: boolean;
   /** Ends the poll. It still returns the messages that were on their way. */
   stop: AbortSignal;
   /** Gets each poll that is left at a silent or unready node. */
-  onLeft: (messages: Promise<Delivery[]>) => void;
+  onLeft: (received: Promise<Received>) => void;
 };
+/** With `moreAhead`, the group has more messages, which the worker may receive ahead. */
+export type Received = { messages: Delivery[]; moreAhead: boolean };
 
-export function receive(group: Group, { count, waitSeconds, stop, onLeft }: Poll): Promise<Delivery[]> {
+export function receive(group: Group, { count, waitSeconds, ahead, stop, onLeft }: Poll): Promise<Received> {
   const headers = {
     Accept: BATCH_TYPE,
     "Tercet-Worker": (workerName ??= `${hostname().replace(/[^\w.-]/g, "-").slice(0, 80)}/${process.pid}`),
     "Tercet-Worker-Groups": group.beside,
     "Tercet-Confirms-Suspects": 1,
+    "Tercet-Receive-Ahead": ahead ? 1 : undefined,
     "Vqs-Max-Messages": Math.min(count, BATCH_MAX),
     "Vqs-Visibility-Timeout-Seconds": group.leaseSeconds,
     "Vqs-Deployment-Id": group.deploymentId,
@@ -59,7 +65,11 @@ export function receive(group: Group, { count, waitSeconds, stop, onLeft }: Poll
     "Vqs-Cursor-Fallback": group.start && (group.start === "end" ? "latest" : "earliest"),
   };
   const request = { path: groupPath(group), headers, timeoutSeconds: waitSeconds + 10, stop };
-  return poll(request, (data) => readFrames(data, (head, body) => toDelivery(group, head, body)), onLeft);
+  const parse: Parse<Received> = (data, reply) => ({
+    messages: readFrames(data, (head, body) => toDelivery(group, head, body)),
+    moreAhead: reply.headers["tercet-receive-ahead"] === "1",
+  });
+  return poll(request, parse, onLeft);
 }
 
 function toDelivery(group: Group, head: string, body: Buffer): Delivery {

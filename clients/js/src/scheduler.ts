@@ -8,12 +8,12 @@
 // becomes busy: it ends its long polls, and hands back the messages that still wait a little later. It then offers
 // each free slot to all groups in turn, with receives that do not wait, until a slot is left over.
 //
-// A worker that receives ahead reserves no slots for a group with a backlog while its jobs are quick. It keeps a buffer
-// of as many messages as it has just finished, so that no slot waits for a receive. What stays there is handed back.
+// While all groups with a backlog allow it, the worker receives ahead instead of reserving slots. It keeps a buffer of
+// as many messages as it has just finished, so that no slot waits for a receive. What stays there is given back.
 //
 // A worker holds one suspect at a time, beside its other jobs. It hands back further ones with a delay.
 import { setMaxListeners } from "node:events";
-import { BUFFERED_MAX_MS, Completions } from "./ahead.js";
+import { Ahead, BUFFERED_MAX_MS } from "./ahead.js";
 import { isUntrusted } from "./ca.js";
 import { Interruption } from "./cancelled.js";
 import { directNodes, origins, TercetError } from "./client.js";
@@ -23,10 +23,9 @@ import { BATCH_MAX } from "./frames.js";
 import { within } from "./handler.js";
 import type { Handler } from "./handler.js";
 import { backoffSeconds, runJob } from "./job.js";
-import { hold } from "./lease.js";
-import type { Lease } from "./lease.js";
+import { Lease } from "./lease.js";
 import { receive, WAIT_SECONDS } from "./receive.js";
-import type { Delivery, Group } from "./receive.js";
+import type { Delivery, Group, Poll, Received } from "./receive.js";
 import { CULPRIT_FROM, CULPRIT_REASON, mayRunTogether, postponeSeconds } from "./suspects.js";
 
 const REJECTED = ["unauthorized", "forbidden", "invalid_name", "invalid_header"];
@@ -54,18 +53,26 @@ type Source = {
   waiting: number;
   stuck: number;
   receives: number;
-  /** The receives that reserve slots or poll for one message, and the messages that the others ask for. */
+  /** The receives that reserve slots or poll for one message. */
   polls: number;
-  ahead: number;
-  completions: Completions;
+  ahead: Ahead;
   backlog: boolean;
   pause: ReturnType<typeof setTimeout> | undefined;
   /** Until then, a busy worker offers it no slot unless it has a backlog. */
   offerAt: number;
   quietUntil: number;
 };
-/** `kept` is set if it is not to be handed back, and `bufferedAt` if it was received ahead. */
-type Job = { source: Source; message: Delivery; lease: Lease; kept: boolean; bufferedAt: number };
+type Job = {
+  source: Source;
+  message: Delivery;
+  lease: Lease;
+  /** It is not to be handed back. */
+  kept: boolean;
+  /** It was received ahead at the node's invitation. */
+  invited: boolean;
+  /** When it leaves the buffer, unless it has started. */
+  startBy: number;
+};
 
 // All calls of `consume` and `runWorker` in a process are one worker, because a job that kills one kills them all.
 /** The jobs that have had expired leases, and may run. */
@@ -77,7 +84,6 @@ export type Health = { status: "ok" | "stopping"; running: number; stuck: number
 export class Scheduler {
   readonly health: Health = { status: "ok", running: 0, stuck: 0, connected: false };
   private readonly slots: number;
-  private readonly receivesAhead: boolean;
   private bufferTimer: ReturnType<typeof setTimeout> | undefined;
   /** In the order of their turns. */
   private readonly sources: Source[];
@@ -101,14 +107,13 @@ export class Scheduler {
   private receiveError = "";
   private onDrained = (): void => {};
 
-  constructor(handlers: readonly Handler[], slots: number, receivesAhead: boolean = false) {
+  constructor(handlers: readonly Handler[], slots: number, receiveAhead?: boolean) {
     this.free = this.slots = slots;
-    this.receivesAhead = receivesAhead;
     this.sources = handlers.map((handler) => {
       const { concurrency = slots, visibilityTimeoutSeconds: leaseSeconds = 60, deploymentId, start } = handler.options;
       const group = { topic: handler.topic, name: handler.group, leaseSeconds, deploymentId, start };
       const limit = Math.floor(concurrency);
-      const counts = { used: 0, waiting: 0, stuck: 0, receives: 0, polls: 0, ahead: 0, completions: new Completions() };
+      const counts = { used: 0, waiting: 0, stuck: 0, receives: 0, polls: 0, ahead: new Ahead(receiveAhead) };
       return { handler, group, limit, ...counts, backlog: false, pause: undefined, offerAt: 0, quietUntil: 0 };
     });
   }
@@ -165,7 +170,7 @@ export class Scheduler {
   private plan(): void {
     this.planned = false;
     if (this.health.status === "stopping") {
-      for (const job of this.waiting.splice(0)) this.end(job, job.lease.giveBack());
+      for (const job of this.waiting.splice(0)) this.giveBack(job);
       for (const source of this.sources) clearTimeout(source.pause);
       if (this.jobs.size === 0 && !this.isPolling()) this.onDrained();
       return;
@@ -173,9 +178,9 @@ export class Scheduler {
     this.startWaiting();
     const alone = this.sources.length === 1;
     const busy = this.idlePolls.signal.aborted;
-    const buffering = this.receivesAhead && this.fillBuffer();
+    const buffering = this.fillBuffer();
     const ready = this.sources.filter((s) => {
-      if (s.pause || s.used >= s.limit || s.ahead > 0) return false;
+      if (s.pause || s.used >= s.limit || s.ahead.requested > 0) return false;
       return s.backlog ? !buffering && s.receives < RECEIVES_MAX : s.receives === 0;
     });
     let sharing = ready.filter((source) => alone || source.backlog).length;
@@ -207,17 +212,19 @@ export class Scheduler {
     return this.leftPolls > 0 || this.sources.some((source) => source.receives > 0);
   }
 
-  /** Receives for the groups with a backlog, in turns. It returns false if no job has just finished. */
+  /** Receives ahead for the groups with a backlog, in turns. It returns false if they have to reserve slots. */
   private fillBuffer(): boolean {
-    const size = this.sources.reduce((sum, source) => sum + source.completions.recent(), 0);
+    // A buffer would take each free slot from a group that reserves them.
+    if (this.sources.some((s) => s.backlog && !s.ahead.allowed() && s.used < s.limit)) return false;
+    const size = this.sources.reduce((sum, source) => sum + source.ahead.size(), 0);
     if (size === 0) return false;
-    const requested = this.sources.reduce((sum, source) => sum + source.ahead, 0);
+    const requested = this.sources.reduce((sum, source) => sum + source.ahead.requested, 0);
     // As in `plan`, the acknowledgements may fall behind by one round.
     let room = Math.min(this.free + size - this.waiting.length, 2 * (this.slots + size) - this.jobs.size) - requested;
     // The slots that a poll has reserved would not be free for the buffer.
-    const ready = this.sources.filter((s) => s.backlog && !s.pause && s.polls === 0 && s.receives < RECEIVES_MAX);
+    const ready = this.sources.filter((s) => s.backlog && s.ahead.allowed() && !s.pause && s.polls === 0 && s.receives < RECEIVES_MAX);
     ready.forEach((source, i) => {
-      const own = source.limit + source.completions.recent() - source.used - source.ahead;
+      const own = source.limit + source.ahead.size() - source.used - source.ahead.requested;
       const count = Math.min(Math.ceil(room / (ready.length - i)), own, BATCH_MAX);
       if (count <= 0) return;
       room -= count;
@@ -228,21 +235,31 @@ export class Scheduler {
   }
 
   private async receiveAhead(source: Source, count: number): Promise<void> {
-    source.ahead += count;
-    const jobs = this.admit(source, await this.receive(source, count, false, this.stopped));
-    source.ahead -= count;
+    const { invited } = source.ahead;
+    const startBy = performance.now() + BUFFERED_MAX_MS;
+    source.ahead.requested += count;
+    const jobs = this.admit(source, await this.receive(source, { count, waitSeconds: 0, ahead: invited, stop: this.stopped }));
+    source.ahead.requested -= count;
+    // After a slow receive, those for which a slot is free are like any other messages.
+    const slow = performance.now() >= startBy;
+    const unbuffered = slow ? Math.min(this.free - this.waiting.length, source.limit - source.used) : 0;
     source.used += jobs.length;
-    const bufferedAt = performance.now();
-    for (const job of jobs) this.enqueue(Object.assign(job, { bufferedAt }));
-    if (!this.stopped.aborted) this.bufferTimer ??= setTimeout(() => this.expireBuffer(), BUFFERED_MAX_MS);
+    jobs.forEach((job, i) => {
+      job.invited = invited;
+      if (i >= unbuffered) job.startBy = startBy;
+      this.enqueue(job);
+    });
+    if (slow) this.startWaiting();
+    if (!this.stopped.aborted && (slow || !this.bufferTimer)) this.expireBuffer();
     this.planSoon();
   }
 
   private expireBuffer(): void {
     const now = performance.now();
-    this.handBackWaiting((job) => now - job.bufferedAt >= BUFFERED_MAX_MS);
-    const oldest = this.waiting.find((job) => !job.kept && job.bufferedAt < Infinity);
-    this.bufferTimer = oldest && setTimeout(() => this.expireBuffer(), oldest.bufferedAt + BUFFERED_MAX_MS - now);
+    this.handBackWaiting((job) => job.startBy <= now);
+    const next = this.waiting.reduce((first, job) => Math.min(first, job.startBy), Infinity);
+    clearTimeout(this.bufferTimer);
+    this.bufferTimer = next < Infinity ? setTimeout(() => this.expireBuffer(), next - now) : undefined;
   }
 
   private handBackWaiting(due: (job: Job) => boolean): void {
@@ -271,10 +288,12 @@ export class Scheduler {
 
   private async poll(source: Source, reserved: number, wait: boolean): Promise<void> {
     const count = reserved || 1;
+    const longest = this.health.connected ? WAIT_SECONDS : 1; // a short poll soon tells the health check about a connection
+    const [waitSeconds, stop] = [wait ? longest : 0, reserved ? this.stopped : this.idlePolls.signal];
     this.free -= reserved;
     source.used += count;
     source.polls++;
-    const jobs = this.admit(source, await this.receive(source, count, wait, reserved ? this.stopped : this.idlePolls.signal));
+    const jobs = this.admit(source, await this.receive(source, { count, waitSeconds, ahead: false, stop }));
     this.free += reserved;
     source.used -= count - jobs.length;
     source.polls--;
@@ -284,19 +303,21 @@ export class Scheduler {
   }
 
   /** Makes one receive, and notes whether the group has a backlog. It never rejects. */
-  private async receive(source: Source, count: number, wait: boolean, stop: AbortSignal): Promise<Delivery[]> {
-    const began = performance.now();
-    let messages: Delivery[] = [];
+  private async receive(source: Source, poll: Omit<Poll, "onLeft">): Promise<Delivery[]> {
+    const [began, wait] = [performance.now(), poll.waitSeconds > 0];
+    const { count, ahead, stop } = poll;
+    let [messages, moreAhead]: [Delivery[], boolean] = [[], false];
     source.receives++;
     try {
-      const onLeft = (late: Promise<Delivery[]>): void => void this.readOn(source, late);
-      const longest = this.health.connected ? WAIT_SECONDS : 1; // a short poll soon tells the health check about a connection
-      messages = await receive(source.group, { count, waitSeconds: wait ? longest : 0, stop, onLeft });
+      const onLeft = (late: Promise<Received>): void => void this.readOn(source, late, ahead);
+      ({ messages, moreAhead } = await receive(source.group, { ...poll, onLeft }));
       this.noteResponse();
     } catch (error) {
       if (!stop.aborted) this.noteFailure(source, error);
     }
     source.receives--;
+    source.ahead.invited = moreAhead;
+    if (ahead && source.backlog && messages.length === 0) return messages; // the group may still have retries
     source.backlog = wait ? messages.length === count : messages.length > 0;
     if (messages.length === 0 && !stop.aborted) this.rest(source, wait, performance.now() - began);
     return messages;
@@ -313,31 +334,38 @@ export class Scheduler {
   }
 
   /** A new poll has taken over this one's slots, so what it still brings is handed back. */
-  private async readOn(source: Source, late: Promise<Delivery[]>): Promise<void> {
+  private async readOn(source: Source, late: Promise<Received>, invited: boolean): Promise<void> {
     this.leftPolls++;
-    for (const job of this.admit(source, await late.catch(() => []))) void this.handBack(job);
+    const { messages } = await late.catch(() => ({ messages: [] }));
+    for (const job of this.admit(source, messages)) void this.handBack(Object.assign(job, { invited }));
     this.leftPolls--;
     this.planSoon();
   }
 
   /** If the message cannot be handed back without using up a delivery, it waits for a slot. */
   private async handBack(job: Job): Promise<void> {
+    if (job.invited) return this.giveBack(job);
     const done = await job.lease.handOff();
     if (done) {
       this.forget(job);
     } else {
       job.kept = true;
+      job.startBy = Infinity;
       job.source.used++;
       this.enqueue(job);
     }
     this.planSoon();
   }
 
+  private giveBack(job: Job): void {
+    this.end(job, job.invited ? job.lease.putBack() : job.lease.giveBack());
+  }
+
   /** Holds the leases of received messages, and returns the jobs that may run. It ends the leases of the others. */
   private admit(source: Source, messages: Delivery[]): Job[] {
     const admitted: Job[] = [];
     for (const message of messages) {
-      const job = { source, message, lease: hold(source.group, message), kept: false, bufferedAt: Infinity };
+      const job = { source, message, lease: new Lease(source.group, message), kept: false, invited: false, startBy: Infinity };
       this.jobs.add(job);
       if (message.expiredLeases === 0) {
         admitted.push(job);
@@ -402,10 +430,13 @@ export class Scheduler {
   private async start(job: Job): Promise<void> {
     const { source, message, lease } = job;
     const refused = message.suspect && !(await lease.confirm());
+    const began = performance.now();
     if (refused) {
       this.end(job, lease.postpone(postponeSeconds(message)));
-    } else if (this.health.status === "stopping" || lease.isLost()) {
-      this.end(job, lease.giveBack());
+    } else if (this.health.status === "stopping" || lease.lost) {
+      this.giveBack(job);
+    } else if (began >= job.startBy) {
+      void this.handBack(job); // it may have been cancelled
     } else {
       let stuck: Promise<unknown> | undefined;
       this.health.running++;
@@ -413,7 +444,7 @@ export class Scheduler {
       this.end(job, endLease());
       if (stuck) await this.waitForStuck(source, stuck);
       this.health.running--;
-      if (this.receivesAhead) source.completions.add();
+      source.ahead.add(began);
     }
     this.fullTicks = 0;
     this.free++;

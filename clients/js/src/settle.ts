@@ -15,7 +15,7 @@ export type Failure = { receiptHandle: string; code: string; error: string };
  * With `interrupted`, the worker's stop has ended it, which the cluster forgives a few times.
  */
 export type Release = { reason: string; final?: boolean; interrupted?: boolean };
-type Fields = Partial<Release> & { visibilityTimeoutSeconds?: number; release?: boolean; snooze?: "1" | "key" };
+type Fields = Partial<Release> & { visibilityTimeoutSeconds?: number; release?: boolean; snooze?: "1" | "key"; unstarted?: boolean };
 export type Leased = Omit<Message, "body">;
 /** How the requests travel. It is asked before each attempt. */
 export type Route = () => Pick<ApiRequest, "exchange" | "nodes">;
@@ -25,8 +25,13 @@ export type Route = () => Pick<ApiRequest, "exchange" | "nodes">;
  * silent node early enough to reach another.
  */
 export async function change(route: Route, group: Group, action: string, messages: Leased[], given: Fields = {}): Promise<Failure[]> {
-  const { final, snooze, interrupted, ...fields } = given;
-  const headers = final ? { "Tercet-Reject": 1 } : snooze ? { "Tercet-Snooze": snooze } : interrupted ? { "Tercet-Interrupted": 1 } : {};
+  const { final, snooze, interrupted, unstarted, ...fields } = given;
+  const headers = {
+    "Tercet-Reject": final ? 1 : undefined,
+    "Tercet-Snooze": snooze,
+    "Tercet-Interrupted": interrupted ? 1 : undefined,
+    "Tercet-Unstarted": unstarted ? 1 : undefined,
+  };
   const receiptHandles = messages.map(({ receipt }) => receipt);
   const body = JSON.stringify({ receiptHandles, ...fields });
   try {

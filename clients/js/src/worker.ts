@@ -12,7 +12,7 @@ import { checkFields } from "./topic.js";
 export type WorkerOptions = {
   /** How many handlers run at once, of all types together. The default is 10. */
   concurrency?: number | undefined;
-  /** Receives messages before a slot is free, which speeds up a backlog of quick jobs. The default is false. */
+  /** Whether to receive messages before a slot is free. By default it does for quick jobs, in groups where that cannot matter. */
   receiveAhead?: boolean | undefined;
   /** How long handlers may continue after a stop. The default is 15, and the worker ends at most 9 s later, a relay 11 s. */
   shutdownTimeoutSeconds?: number | undefined;
@@ -54,9 +54,9 @@ export async function runWorker(handlers: readonly Handler[], options: WorkerOpt
 
 async function serve(handlers: readonly Handler[], options: WorkerOptions): Promise<void> {
   const { concurrency = 10, shutdownTimeoutSeconds = 15, healthPort, outbox, outboxIntervalSeconds, onStop, signal } = options;
-  const { receiveAhead = false } = options;
+  const { receiveAhead } = options;
   checkFields("runWorker", options, OPTIONS);
-  if (typeof receiveAhead !== "boolean") throw new TypeError("receiveAhead must be true or false");
+  if (receiveAhead !== undefined && typeof receiveAhead !== "boolean") throw new TypeError("receiveAhead must be true or false");
   if (!Number.isInteger(concurrency) || concurrency < 1) throw new RangeError("concurrency must be a whole number of at least 1");
   if (!(shutdownTimeoutSeconds >= 0)) throw new RangeError("shutdownTimeoutSeconds must be at least 0");
   if (outboxIntervalSeconds !== undefined && !(outboxIntervalSeconds >= 0.001 && outboxIntervalSeconds <= 3600)) {

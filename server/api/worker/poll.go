@@ -28,32 +28,33 @@ var processName = sync.OnceValue(func() string {
 
 // poll receives up to n messages. If the client leaves the poll's node, it polls again at once. The old poll is
 // stopped, and gives back what it still brings, because its slots now belong to the new one.
-func (r *run) poll(stop context.Context, n int) ([]*api.Delivery, error) {
-	type result struct {
-		messages []*api.Delivery
-		err      error
-	}
+func (r *run) poll(stop context.Context, n int, ahead bool) batch {
 	for {
 		ended, leave := context.WithCancel(stop)
-		results, left := make(chan result), make(chan struct{})
+		results, left := make(chan batch), make(chan struct{})
 		r.running.Go(func() {
 			defer leave()
-			messages, err := r.pollUntil(ended, n, sync.OnceFunc(func() { close(left) }))
+			b := r.pollUntil(ended, n, ahead, sync.OnceFunc(func() { close(left) }))
 			select {
-			case results <- result{messages, err}:
+			case results <- b:
 			case <-ended.Done():
+				if ahead && len(b.messages) > 0 {
+					r.leased.Add(int64(len(b.messages)))
+					r.returnAll(stop, b.messages)
+					return
+				}
 				var returning sync.WaitGroup
-				for _, m := range messages {
+				for _, m := range b.messages {
 					returning.Go(func() { r.giveBack(context.WithoutCancel(stop), m) })
 				}
 				returning.Wait()
 			}
 		})
 		select {
-		case res := <-results:
-			return res.messages, res.err
+		case b := <-results:
+			return b
 		case <-stop.Done():
-			return nil, nil
+			return batch{asked: n}
 		case <-left:
 			leave()
 		}
@@ -62,7 +63,7 @@ func (r *run) poll(stop context.Context, n int) ([]*api.Delivery, error) {
 
 // pollUntil makes one receive. When stop ends, it still returns the messages that are on their way: cancelling the request
 // would leave them leased. It half-closes the connection instead, and the node then takes back what it has not sent.
-func (w *Worker) pollUntil(stop context.Context, n int, left func()) ([]*api.Delivery, error) {
+func (w *Worker) pollUntil(stop context.Context, n int, ahead bool, left func()) batch {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(stop))
 	defer cancel()
 	var mu sync.Mutex
@@ -85,8 +86,12 @@ func (w *Worker) pollUntil(stop context.Context, n int, left func()) ([]*api.Del
 		mu.Unlock()
 		syncutil.Sleep(ctx, pollEndTimeout)
 	})()
+	wait := pollWait
+	if ahead {
+		wait = 0
+	}
 	response, err := w.Client.Receive(ctx, w.Topic, w.Group, api.ReceiveOptions{
-		Max: n, Visibility: w.Lease, Wait: pollWait, Latest: w.Latest, Earliest: w.Earliest, Left: left,
+		Max: n, Visibility: w.Lease, Wait: wait, Ahead: ahead, Latest: w.Latest, Earliest: w.Earliest, Left: left,
 		Worker: processName(), WorkerGroups: w.Groups.beside(w), ConfirmsSuspects: true,
 		Trace: &httptrace.ClientTrace{
 			GetConn: func(string) {
@@ -98,8 +103,10 @@ func (w *Worker) pollUntil(stop context.Context, n int, left func()) ([]*api.Del
 			GotFirstResponseByte: func() { setWaiting(nil) },
 		},
 	})
-	if err != nil {
-		return nil, err
+	b := batch{asked: n, askedAt: began, err: err}
+	if err == nil {
+		b.messages, b.err = response.All()
+		b.moreAhead = response.MoreAhead && b.err == nil
 	}
-	return response.All()
+	return b
 }

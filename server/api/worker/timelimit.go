@@ -14,17 +14,23 @@ const CancelTimeoutDefault = 5 * time.Second
 
 var errStuck = errors.New("tercet: all handlers are stuck: they have exceeded their time limit, and ignore their context")
 
+func (r *run) freeSlot(began time.Time) {
+	r.quick.add(began)
+	r.busy.release(1)
+}
+
 // handle runs the handler within its time limit, and frees its slot when it returns. It does not wait for one that is stuck.
 func (r *run) handle(ctx context.Context, m *api.Delivery) error {
+	began := time.Now()
 	if r.Timeout == 0 {
-		defer r.busy.release(1)
+		defer r.freeSlot(began)
 		return r.Handle(ctx, m)
 	}
 	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
 	defer cancel()
 	result, abandoned := make(chan error), make(chan struct{})
 	go func() {
-		defer r.busy.release(1)
+		defer r.freeSlot(began)
 		select {
 		case result <- r.Handle(ctx, m):
 		case <-abandoned:

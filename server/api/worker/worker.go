@@ -45,7 +45,9 @@ type Worker struct {
 	Groups      *Groups
 	Suspects    *Suspects
 	Concurrency int
-	Lease       time.Duration
+	// ReceiveAhead lets it buffer quick jobs where the node allows that.
+	ReceiveAhead bool
+	Lease        time.Duration
 	// ShutdownTimeout is how long handlers may continue after the worker has stopped receiving.
 	ShutdownTimeout time.Duration
 	// Timeout, if set, is a handler's time limit. One that has not returned CancelTimeout later is stuck, and keeps its slot.
@@ -86,6 +88,7 @@ type run struct {
 	// leaseEnded is signalled when leased falls.
 	leaseEnded chan struct{}
 	stuck      atomic.Int64
+	quick      completions
 	acks       acknowledger
 	// running has the goroutines that Run waits for.
 	running sync.WaitGroup
@@ -145,14 +148,19 @@ func (r *run) receive(ctx, handlers context.Context) error {
 		}
 		next := time.Now().Add(pollInterval)
 		leave := r.Client.Leaver()
-		messages, err := r.poll(ctx, free)
+		b := r.poll(ctx, free, false)
+		err := b.err
 		connected = connected || err == nil
-		r.start(ctx, handlers, messages)
-		r.busy.release(free - len(messages))
+		r.leased.Add(int64(len(b.messages)))
+		r.start(ctx, handlers, b.messages)
+		r.busy.release(free - len(b.messages))
+		if b.moreAhead && r.ReceiveAhead {
+			err = r.receiveAhead(ctx, handlers)
+		}
 		switch {
 		case ctx.Err() != nil:
 			return nil
-		case err == nil && len(messages) > 0:
+		case err == nil && len(b.messages) > 0:
 			continue
 		case err == nil || hasCode(err, errs.ConcurrencyLimit, errs.UnsettledLimit, errs.Paused):
 			r.pause(ctx, next)
@@ -175,7 +183,6 @@ func (r *run) receive(ctx, handlers context.Context) error {
 
 // start takes over a slot for each message.
 func (r *run) start(ctx, handlers context.Context, messages []*api.Delivery) {
-	r.leased.Add(int64(len(messages)))
 	for _, m := range messages {
 		r.running.Go(func() {
 			switch record := recordOf(m); {
@@ -213,7 +220,7 @@ func hasCode(err error, codes ...errs.Code) bool {
 	return slices.ContainsFunc(codes, func(c errs.Code) bool { return errors.Is(err, errs.Of(c)) })
 }
 
-// slots is a semaphore that counts the messages being requested or processed. Nothing is prefetched, so no lease runs out in a buffer.
+// slots is a semaphore that counts the messages being requested or processed, except those that are received ahead.
 type slots chan struct{}
 
 // reserve waits until a slot is free, then takes as many as one receive can fill. It returns their number, or 0 when ctx ends.
@@ -223,13 +230,19 @@ func (s slots) reserve(ctx context.Context) int {
 	case <-ctx.Done():
 		return 0
 	}
-	// Only one goroutine reserves, so taking the free capacity does not block.
-	more := min(cap(s)-len(s), limits.ReceiveBatchMax-1)
-	for range more {
+	return 1 + s.reserveFree(limits.ReceiveBatchMax-1)
+}
+
+// reserveFree takes up to most slots, and returns their number. Only one goroutine reserves, so it does not block.
+func (s slots) reserveFree(most int) int {
+	n := min(s.free(), most)
+	for range n {
 		s <- struct{}{}
 	}
-	return 1 + more
+	return n
 }
+
+func (s slots) free() int { return cap(s) - len(s) }
 
 func (s slots) release(n int) {
 	for range n {

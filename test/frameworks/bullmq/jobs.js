@@ -20,7 +20,7 @@ const clients = {
     return {
       send: () => jobs.send(payload),
       sendBatch: (count) => jobs.sendBatch(Array(count).fill({ payload })),
-      work: (handle) => runWorker([jobs.handler("g", handle)], { concurrency, receiveAhead: process.env.RECEIVE_AHEAD === "1" }),
+      work: (handle) => runWorker([jobs.handler("g", handle)], { concurrency }),
     };
   },
 

@@ -370,7 +370,7 @@ declare function topic<Input = unknown, Output = Input>(name: string, schema?: S
 type WorkerOptions = {
     /** How many handlers run at once, of all types together. The default is 10. */
     concurrency?: number | undefined;
-    /** Receives messages before a slot is free, which speeds up a backlog of quick jobs. The default is false. */
+    /** Whether to receive messages before a slot is free. By default it does for quick jobs, in groups where that cannot matter. */
     receiveAhead?: boolean | undefined;
     /** How long handlers may continue after a stop. The default is 15, and the worker ends at most 9 s later, a relay 11 s. */
     shutdownTimeoutSeconds?: number | undefined;

@@ -314,27 +314,45 @@ function checkIntegers(json) {
     }
 }
 
-// Sizes the buffer of a worker that receives ahead.
+// Decides whether a worker receives a group's messages ahead, and how many.
 /** The buffer holds about as many messages as the handlers finish in this time. */
 const WINDOW_MS = 10;
-/** A buffered message that has waited for this long is handed back, so that an idle worker can take it. */
-const BUFFERED_MAX_MS = 100;
-/** Counts the jobs of one type that have just finished. */
-class Completions {
+/** A quick job ends within this time. */
+const QUICK_MS = 25;
+/** A buffered message is given back if it has no slot this long after its request. A cancel waits for that. */
+const BUFFERED_MAX_MS = 200;
+class Ahead {
+    /** The node's last response has invited the worker to receive ahead. */
+    invited = false;
+    /** The messages that its receives in flight ask for. */
+    requested = 0;
+    option;
     window = 0;
     current = 0;
     previous = 0;
-    add() {
-        this.advance();
+    /** `option` is the worker's `receiveAhead`. */
+    constructor(option) {
+        this.option = option;
+    }
+    /** Counts a job that has just finished. */
+    add(began) {
+        const now = performance.now();
+        if (!(this.option ?? now - began <= QUICK_MS))
+            return;
+        this.advance(now);
         this.current++;
     }
-    /** Returns the count of this window or the last, whichever is higher. */
-    recent() {
-        this.advance();
+    /** Reports whether the group's messages may wait in the buffer now. */
+    allowed() {
+        return this.option ?? (this.invited && this.size() > 0);
+    }
+    /** Returns the size of the buffer: the jobs of this window or the last, whichever are more. */
+    size() {
+        this.advance(performance.now());
         return Math.max(this.current, this.previous);
     }
-    advance() {
-        const window = Math.floor(performance.now() / WINDOW_MS);
+    advance(now) {
+        const window = Math.floor(now / WINDOW_MS);
         if (window === this.window)
             return;
         this.previous = window === this.window + 1 ? this.current : 0;
@@ -1224,7 +1242,7 @@ async function runJob(handler, message, lease, onStuck) {
         if ("afterSeconds" in retry)
             return () => lease.release(Math.ceil(retry.afterSeconds), describe(error), isFinal(error));
     }
-    return lease.acknowledge;
+    return () => lease.acknowledge();
 }
 function chooseRetry({ options }, message, error) {
     try {
@@ -1407,12 +1425,13 @@ let workerName;
 function groupPath(group) {
     return `${topicPath(group.topic)}/consumer/${encodeURIComponent(group.name)}`;
 }
-function receive(group, { count, waitSeconds, stop, onLeft }) {
+function receive(group, { count, waitSeconds, ahead, stop, onLeft }) {
     const headers = {
         Accept: BATCH_TYPE,
         "Tercet-Worker": (workerName ??= `${hostname().replace(/[^\w.-]/g, "-").slice(0, 80)}/${process.pid}`),
         "Tercet-Worker-Groups": group.beside,
         "Tercet-Confirms-Suspects": 1,
+        "Tercet-Receive-Ahead": ahead ? 1 : undefined,
         "Vqs-Max-Messages": Math.min(count, BATCH_MAX),
         "Vqs-Visibility-Timeout-Seconds": group.leaseSeconds,
         "Vqs-Deployment-Id": group.deploymentId,
@@ -1420,7 +1439,11 @@ function receive(group, { count, waitSeconds, stop, onLeft }) {
         "Vqs-Cursor-Fallback": group.start && (group.start === "end" ? "latest" : "earliest"),
     };
     const request = { path: groupPath(group), headers, timeoutSeconds: waitSeconds + 10, stop };
-    return poll(request, (data) => readFrames(data, (head, body) => toDelivery(group, head, body)), onLeft);
+    const parse = (data, reply) => ({
+        messages: readFrames(data, (head, body) => toDelivery(group, head, body)),
+        moreAhead: reply.headers["tercet-receive-ahead"] === "1",
+    });
+    return poll(request, parse, onLeft);
 }
 function toDelivery(group, head, body) {
     // A delivery that a worker has handed back was no attempt, so an application's limit on attempts must not count it.
@@ -1452,8 +1475,13 @@ function required(head, label) {
  * silent node early enough to reach another.
  */
 async function change$1(route, group, action, messages, given = {}) {
-    const { final, snooze, interrupted, ...fields } = given;
-    const headers = final ? { "Tercet-Reject": 1 } : snooze ? { "Tercet-Snooze": snooze } : interrupted ? { "Tercet-Interrupted": 1 } : {};
+    const { final, snooze, interrupted, unstarted, ...fields } = given;
+    const headers = {
+        "Tercet-Reject": final ? 1 : undefined,
+        "Tercet-Snooze": snooze,
+        "Tercet-Interrupted": interrupted ? 1 : undefined,
+        "Tercet-Unstarted": unstarted ? 1 : undefined,
+    };
     const receiptHandles = messages.map(({ receipt }) => receipt);
     const body = JSON.stringify({ receiptHandles, ...fields });
     try {
@@ -1576,59 +1604,90 @@ const RENEWAL_TICK_MS = 100;
 const RENEWAL_INTERVAL_MAX_MS = 5000 - RENEWAL_TICK_MS;
 const BLOCKED_MS = 400;
 const held = new Set();
-const acknowledging = new Map();
+/** Each function sends a batch that is being collected. */
+const unsent = new Set();
+const acknowledge = inBatches(acknowledgeAll);
+const putBack = inBatches(putBackAll);
 let ticker;
 let lastTick = 0;
 let tickBefore = 0;
 const isBlocked = () => performance.now() - lastTick > BLOCKED_MS;
 const route = () => (isBlocked() ? { exchange: exchangeInThread } : {});
-/** Renews a message's lease until it is acknowledged, released or given back. */
-function hold(group, message) {
-    if (held.size === 0) {
-        tickBefore = lastTick = performance.now();
-        ticker = setInterval(tick, RENEWAL_TICK_MS);
+/** A lease that is renewed until it is acknowledged, released or given back. */
+class Lease {
+    group;
+    message;
+    /** Aborted when the lease is lost, or the message is cancelled. */
+    cancel = new AbortController();
+    /** When the last renewal was sent, and when the last one succeeded. */
+    renewedAt;
+    confirmedAt;
+    lost = false;
+    /** Set once the lease is being ended. It is renewed until that succeeds. */
+    ended;
+    constructor(group, message) {
+        if (held.size === 0) {
+            tickBefore = lastTick = performance.now();
+            ticker = setInterval(tick, RENEWAL_TICK_MS);
+        }
+        this.group = group;
+        this.message = message;
+        this.renewedAt = tickBefore; // the message may have waited in its socket while the event loop was blocked
+        this.confirmedAt = lastTick;
+        held.add(this);
     }
-    // The message may have waited in its socket while the event loop was blocked.
-    const cancel = new AbortController();
-    const lease = { group, message, cancel, renewedAt: tickBefore, confirmedAt: lastTick, lost: false, ended: undefined };
-    held.add(lease);
-    return {
-        cancel,
-        acknowledge: () => end(lease, acknowledge),
-        release: (seconds, reason, final = false) => end(lease, async () => forget(lease, await extend(route, group, message, seconds, { reason, final }))),
-        snooze: (wanted) => end(lease, async () => forget(lease, await snooze(route, group, message, wanted))),
-        giveBack: () => end(lease, giveBack),
-        postpone: (seconds) => end(lease, async () => {
-            forget(lease, undefined); // a renewal would confirm a suspect
-            await handOff(group, message.receipt, seconds);
-        }),
-        interrupt: (reason) => end(lease, async () => forget(lease, await extend(route, group, message, 0, { reason, interrupted: true }))),
-        confirm: async () => {
-            const failure = await extend(route, group, message, group.leaseSeconds);
-            return !failure || failure.code === "extend_past_expiry";
-        },
-        handOff: () => tryHandOff(lease),
-        isLost: () => lease.lost,
-    };
+    acknowledge() {
+        return end(this, acknowledge);
+    }
+    release(afterSeconds, reason, final = false) {
+        return end(this, async () => forget(this, await extend(route, this.group, this.message, afterSeconds, { reason, final })));
+    }
+    snooze(wanted) {
+        return end(this, async () => forget(this, await snooze(route, this.group, this.message, wanted)));
+    }
+    /** Hands the message off, or else releases it, which uses up a delivery. */
+    giveBack() {
+        return end(this, async () => {
+            const done = await this.handOff();
+            if (!done)
+                forget(this, await extend(route, this.group, this.message, 0, { reason: "" }));
+        });
+    }
+    /** Returns a message that was received ahead at the node's invitation. It keeps its place in the group. */
+    putBack() {
+        return end(this, putBack);
+    }
+    /** Hands the message off with a delay. If that fails, its lease runs out. */
+    postpone(seconds) {
+        return end(this, async () => {
+            forget(this, undefined); // a renewal would confirm a suspect
+            await handOff(this.group, this.message.receipt, seconds);
+        });
+    }
+    /** Releases a message whose handler the worker's stop has ended. */
+    interrupt(reason) {
+        return end(this, async () => forget(this, await extend(route, this.group, this.message, 0, { reason, interrupted: true })));
+    }
+    /** Renews a suspect's lease, which counts against it from then on. It reports whether the handler may start. */
+    async confirm() {
+        const failure = await extend(route, this.group, this.message, this.group.leaseSeconds);
+        return !failure || failure.code === "extend_past_expiry";
+    }
+    /** Reports whether the message was handed off. If not, the lease is still held. */
+    async handOff() {
+        const done = await handOff(this.group, this.message.receipt, 0);
+        if (done)
+            forget(this, undefined);
+        return done;
+    }
 }
 function end(lease, request) {
     lease.ended ??= request(lease);
     if (isBlocked()) {
-        acknowledging.forEach((batch) => batch.send());
+        unsent.forEach((send) => send());
         renewDue(lease);
     }
     return lease.ended;
-}
-async function giveBack(lease) {
-    const done = await tryHandOff(lease);
-    if (!done)
-        forget(lease, await extend(route, lease.group, lease.message, 0, { reason: "" }));
-}
-async function tryHandOff(lease) {
-    const done = await handOff(lease.group, lease.message.receipt, 0);
-    if (done)
-        forget(lease, undefined);
-    return done;
 }
 function forget(lease, failure) {
     held.delete(lease);
@@ -1639,24 +1698,35 @@ function forget(lease, failure) {
         console.warn(`tercet: message ${lease.message.metadata.messageId} may be delivered again: ${failure.error}`);
     }
 }
-/** Makes one request for the messages that finish in the same turn of the event loop. */
-function acknowledge(lease) {
-    const { group } = lease;
-    let batch = acknowledging.get(group);
-    if (!batch) {
-        const leases = [];
-        const { promise: done, resolve } = Promise.withResolvers();
-        const send = () => {
-            clearImmediate(immediate);
-            acknowledging.delete(group);
-            resolve(acknowledgeAll(group, leases));
-        };
-        const immediate = setImmediate(send);
-        acknowledging.set(group, (batch = { leases, done, send }));
-    }
-    if (batch.leases.push(lease) === BATCH_MAX)
-        batch.send();
-    return batch.done;
+/** Returns a function that makes one request for the leases of a group that end in the same turn of the event loop. */
+function inBatches(request) {
+    const batches = new Map();
+    return (lease) => {
+        const { group } = lease;
+        let batch = batches.get(group);
+        if (!batch) {
+            const leases = [];
+            const { promise: done, resolve } = Promise.withResolvers();
+            const send = () => {
+                clearImmediate(immediate);
+                batches.delete(group);
+                unsent.delete(send);
+                resolve(request(group, leases));
+            };
+            const immediate = setImmediate(send);
+            unsent.add(send);
+            batches.set(group, (batch = { leases, done, send }));
+        }
+        if (batch.leases.push(lease) === BATCH_MAX)
+            batch.send();
+        return batch.done;
+    };
+}
+async function putBackAll(group, leases) {
+    const fields = { visibilityTimeoutSeconds: 0, release: true, unstarted: true };
+    const failures = await change$1(route, group, "extend", leases.map(({ message }) => message), fields);
+    for (const lease of leases)
+        forget(lease, failureOf(lease, failures));
 }
 async function acknowledgeAll(group, leases) {
     const failures = await change$1(route, group, "acknowledge", leases.map(({ message }) => message));
@@ -1731,8 +1801,8 @@ function failureOf({ message }, failures) {
 // becomes busy: it ends its long polls, and hands back the messages that still wait a little later. It then offers
 // each free slot to all groups in turn, with receives that do not wait, until a slot is left over.
 //
-// A worker that receives ahead reserves no slots for a group with a backlog while its jobs are quick. It keeps a buffer
-// of as many messages as it has just finished, so that no slot waits for a receive. What stays there is handed back.
+// While all groups with a backlog allow it, the worker receives ahead instead of reserving slots. It keeps a buffer of
+// as many messages as it has just finished, so that no slot waits for a receive. What stays there is given back.
 //
 // A worker holds one suspect at a time, beside its other jobs. It hands back further ones with a delay.
 const REJECTED = ["unauthorized", "forbidden", "invalid_name", "invalid_header"];
@@ -1757,7 +1827,6 @@ const allSources = new Set();
 class Scheduler {
     health = { status: "ok", running: 0, stuck: 0, connected: false };
     slots;
-    receivesAhead;
     bufferTimer;
     /** In the order of their turns. */
     sources;
@@ -1780,14 +1849,13 @@ class Scheduler {
     failure;
     receiveError = "";
     onDrained = () => { };
-    constructor(handlers, slots, receivesAhead = false) {
+    constructor(handlers, slots, receiveAhead) {
         this.free = this.slots = slots;
-        this.receivesAhead = receivesAhead;
         this.sources = handlers.map((handler) => {
             const { concurrency = slots, visibilityTimeoutSeconds: leaseSeconds = 60, deploymentId, start } = handler.options;
             const group = { topic: handler.topic, name: handler.group, leaseSeconds, deploymentId, start };
             const limit = Math.floor(concurrency);
-            const counts = { used: 0, waiting: 0, stuck: 0, receives: 0, polls: 0, ahead: 0, completions: new Completions() };
+            const counts = { used: 0, waiting: 0, stuck: 0, receives: 0, polls: 0, ahead: new Ahead(receiveAhead) };
             return { handler, group, limit, ...counts, backlog: false, pause: undefined, offerAt: 0, quietUntil: 0 };
         });
     }
@@ -1843,7 +1911,7 @@ class Scheduler {
         this.planned = false;
         if (this.health.status === "stopping") {
             for (const job of this.waiting.splice(0))
-                this.end(job, job.lease.giveBack());
+                this.giveBack(job);
             for (const source of this.sources)
                 clearTimeout(source.pause);
             if (this.jobs.size === 0 && !this.isPolling())
@@ -1853,9 +1921,9 @@ class Scheduler {
         this.startWaiting();
         const alone = this.sources.length === 1;
         const busy = this.idlePolls.signal.aborted;
-        const buffering = this.receivesAhead && this.fillBuffer();
+        const buffering = this.fillBuffer();
         const ready = this.sources.filter((s) => {
-            if (s.pause || s.used >= s.limit || s.ahead > 0)
+            if (s.pause || s.used >= s.limit || s.ahead.requested > 0)
                 return false;
             return s.backlog ? !buffering && s.receives < RECEIVES_MAX : s.receives === 0;
         });
@@ -1891,18 +1959,21 @@ class Scheduler {
     isPolling() {
         return this.leftPolls > 0 || this.sources.some((source) => source.receives > 0);
     }
-    /** Receives for the groups with a backlog, in turns. It returns false if no job has just finished. */
+    /** Receives ahead for the groups with a backlog, in turns. It returns false if they have to reserve slots. */
     fillBuffer() {
-        const size = this.sources.reduce((sum, source) => sum + source.completions.recent(), 0);
+        // A buffer would take each free slot from a group that reserves them.
+        if (this.sources.some((s) => s.backlog && !s.ahead.allowed() && s.used < s.limit))
+            return false;
+        const size = this.sources.reduce((sum, source) => sum + source.ahead.size(), 0);
         if (size === 0)
             return false;
-        const requested = this.sources.reduce((sum, source) => sum + source.ahead, 0);
+        const requested = this.sources.reduce((sum, source) => sum + source.ahead.requested, 0);
         // As in `plan`, the acknowledgements may fall behind by one round.
         let room = Math.min(this.free + size - this.waiting.length, 2 * (this.slots + size) - this.jobs.size) - requested;
         // The slots that a poll has reserved would not be free for the buffer.
-        const ready = this.sources.filter((s) => s.backlog && !s.pause && s.polls === 0 && s.receives < RECEIVES_MAX);
+        const ready = this.sources.filter((s) => s.backlog && s.ahead.allowed() && !s.pause && s.polls === 0 && s.receives < RECEIVES_MAX);
         ready.forEach((source, i) => {
-            const own = source.limit + source.completions.recent() - source.used - source.ahead;
+            const own = source.limit + source.ahead.size() - source.used - source.ahead.requested;
             const count = Math.min(Math.ceil(room / (ready.length - i)), own, BATCH_MAX);
             if (count <= 0)
                 return;
@@ -1913,22 +1984,33 @@ class Scheduler {
         return true;
     }
     async receiveAhead(source, count) {
-        source.ahead += count;
-        const jobs = this.admit(source, await this.receive(source, count, false, this.stopped));
-        source.ahead -= count;
+        const { invited } = source.ahead;
+        const startBy = performance.now() + BUFFERED_MAX_MS;
+        source.ahead.requested += count;
+        const jobs = this.admit(source, await this.receive(source, { count, waitSeconds: 0, ahead: invited, stop: this.stopped }));
+        source.ahead.requested -= count;
+        // After a slow receive, those for which a slot is free are like any other messages.
+        const slow = performance.now() >= startBy;
+        const unbuffered = slow ? Math.min(this.free - this.waiting.length, source.limit - source.used) : 0;
         source.used += jobs.length;
-        const bufferedAt = performance.now();
-        for (const job of jobs)
-            this.enqueue(Object.assign(job, { bufferedAt }));
-        if (!this.stopped.aborted)
-            this.bufferTimer ??= setTimeout(() => this.expireBuffer(), BUFFERED_MAX_MS);
+        jobs.forEach((job, i) => {
+            job.invited = invited;
+            if (i >= unbuffered)
+                job.startBy = startBy;
+            this.enqueue(job);
+        });
+        if (slow)
+            this.startWaiting();
+        if (!this.stopped.aborted && (slow || !this.bufferTimer))
+            this.expireBuffer();
         this.planSoon();
     }
     expireBuffer() {
         const now = performance.now();
-        this.handBackWaiting((job) => now - job.bufferedAt >= BUFFERED_MAX_MS);
-        const oldest = this.waiting.find((job) => !job.kept && job.bufferedAt < Infinity);
-        this.bufferTimer = oldest && setTimeout(() => this.expireBuffer(), oldest.bufferedAt + BUFFERED_MAX_MS - now);
+        this.handBackWaiting((job) => job.startBy <= now);
+        const next = this.waiting.reduce((first, job) => Math.min(first, job.startBy), Infinity);
+        clearTimeout(this.bufferTimer);
+        this.bufferTimer = next < Infinity ? setTimeout(() => this.expireBuffer(), next - now) : undefined;
     }
     handBackWaiting(due) {
         for (const job of this.waiting.splice(0)) {
@@ -1956,10 +2038,12 @@ class Scheduler {
     }
     async poll(source, reserved, wait) {
         const count = reserved || 1;
+        const longest = this.health.connected ? WAIT_SECONDS : 1; // a short poll soon tells the health check about a connection
+        const [waitSeconds, stop] = [wait ? longest : 0, reserved ? this.stopped : this.idlePolls.signal];
         this.free -= reserved;
         source.used += count;
         source.polls++;
-        const jobs = this.admit(source, await this.receive(source, count, wait, reserved ? this.stopped : this.idlePolls.signal));
+        const jobs = this.admit(source, await this.receive(source, { count, waitSeconds, ahead: false, stop }));
         this.free += reserved;
         source.used -= count - jobs.length;
         source.polls--;
@@ -1970,14 +2054,14 @@ class Scheduler {
         this.planSoon();
     }
     /** Makes one receive, and notes whether the group has a backlog. It never rejects. */
-    async receive(source, count, wait, stop) {
-        const began = performance.now();
-        let messages = [];
+    async receive(source, poll) {
+        const [began, wait] = [performance.now(), poll.waitSeconds > 0];
+        const { count, ahead, stop } = poll;
+        let [messages, moreAhead] = [[], false];
         source.receives++;
         try {
-            const onLeft = (late) => void this.readOn(source, late);
-            const longest = this.health.connected ? WAIT_SECONDS : 1; // a short poll soon tells the health check about a connection
-            messages = await receive(source.group, { count, waitSeconds: wait ? longest : 0, stop, onLeft });
+            const onLeft = (late) => void this.readOn(source, late, ahead);
+            ({ messages, moreAhead } = await receive(source.group, { ...poll, onLeft }));
             this.noteResponse();
         }
         catch (error) {
@@ -1985,6 +2069,9 @@ class Scheduler {
                 this.noteFailure(source, error);
         }
         source.receives--;
+        source.ahead.invited = moreAhead;
+        if (ahead && source.backlog && messages.length === 0)
+            return messages; // the group may still have retries
         source.backlog = wait ? messages.length === count : messages.length > 0;
         if (messages.length === 0 && !stop.aborted)
             this.rest(source, wait, performance.now() - began);
@@ -2001,31 +2088,38 @@ class Scheduler {
         }
     }
     /** A new poll has taken over this one's slots, so what it still brings is handed back. */
-    async readOn(source, late) {
+    async readOn(source, late, invited) {
         this.leftPolls++;
-        for (const job of this.admit(source, await late.catch(() => [])))
-            void this.handBack(job);
+        const { messages } = await late.catch(() => ({ messages: [] }));
+        for (const job of this.admit(source, messages))
+            void this.handBack(Object.assign(job, { invited }));
         this.leftPolls--;
         this.planSoon();
     }
     /** If the message cannot be handed back without using up a delivery, it waits for a slot. */
     async handBack(job) {
+        if (job.invited)
+            return this.giveBack(job);
         const done = await job.lease.handOff();
         if (done) {
             this.forget(job);
         }
         else {
             job.kept = true;
+            job.startBy = Infinity;
             job.source.used++;
             this.enqueue(job);
         }
         this.planSoon();
     }
+    giveBack(job) {
+        this.end(job, job.invited ? job.lease.putBack() : job.lease.giveBack());
+    }
     /** Holds the leases of received messages, and returns the jobs that may run. It ends the leases of the others. */
     admit(source, messages) {
         const admitted = [];
         for (const message of messages) {
-            const job = { source, message, lease: hold(source.group, message), kept: false, bufferedAt: Infinity };
+            const job = { source, message, lease: new Lease(source.group, message), kept: false, invited: false, startBy: Infinity };
             this.jobs.add(job);
             if (message.expiredLeases === 0) {
                 admitted.push(job);
@@ -2091,11 +2185,15 @@ class Scheduler {
     async start(job) {
         const { source, message, lease } = job;
         const refused = message.suspect && !(await lease.confirm());
+        const began = performance.now();
         if (refused) {
             this.end(job, lease.postpone(postponeSeconds(message)));
         }
-        else if (this.health.status === "stopping" || lease.isLost()) {
-            this.end(job, lease.giveBack());
+        else if (this.health.status === "stopping" || lease.lost) {
+            this.giveBack(job);
+        }
+        else if (began >= job.startBy) {
+            void this.handBack(job); // it may have been cancelled
         }
         else {
             let stuck;
@@ -2105,8 +2203,7 @@ class Scheduler {
             if (stuck)
                 await this.waitForStuck(source, stuck);
             this.health.running--;
-            if (this.receivesAhead)
-                source.completions.add();
+            source.ahead.add(began);
         }
         this.fullTicks = 0;
         this.free++;
@@ -3388,9 +3485,9 @@ async function runWorker(handlers, options = {}) {
 }
 async function serve(handlers, options) {
     const { concurrency = 10, shutdownTimeoutSeconds = 15, healthPort, outbox, outboxIntervalSeconds, onStop, signal } = options;
-    const { receiveAhead = false } = options;
+    const { receiveAhead } = options;
     checkFields("runWorker", options, OPTIONS);
-    if (typeof receiveAhead !== "boolean")
+    if (receiveAhead !== undefined && typeof receiveAhead !== "boolean")
         throw new TypeError("receiveAhead must be true or false");
     if (!Number.isInteger(concurrency) || concurrency < 1)
         throw new RangeError("concurrency must be a whole number of at least 1");

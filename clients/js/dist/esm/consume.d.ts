@@ -12,6 +12,8 @@ type ConsumeOptions = HandlerOptions & {
     signal?: AbortSignal;
     /** How long its handlers may then continue. */
     shutdownTimeoutSeconds?: number;
+    /** As for `runWorker`. */
+    receiveAhead?: boolean;
 };
 /** Runs until `options.signal` is aborted. It outlasts outages, and throws for a wrong token, name or setting. */
 declare function consume<T>(topic: string, group: string, handler: (payload: T, context: Context) => unknown, options?: ConsumeOptions): Promise<void>;

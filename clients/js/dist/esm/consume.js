@@ -4,12 +4,13 @@ import { checkOptions, Scheduler, toJSON, fromJSON } from './client.js';
 // Runs one handler for a topic that is given by its name. `runWorker` runs several.
 /** Runs until `options.signal` is aborted. It outlasts outages, and throws for a wrong token, name or setting. */
 async function consume(topic, group, handler, options = {}) {
-    const { concurrency = 1, shutdownTimeoutSeconds = 15, signal } = options;
+    const { concurrency = 1, shutdownTimeoutSeconds = 15, receiveAhead, signal } = options;
     if (!group || typeof handler !== "function")
         throw new TypeError("consume needs a topic, a group and a handler");
     checkOptions(options);
     const run = (body, _, context) => handler(fromJSON(body), context);
-    await new Scheduler([{ topic, group, options, run, encode: toJSON }], Math.floor(concurrency)).run(signal, shutdownTimeoutSeconds);
+    const scheduler = new Scheduler([{ topic, group, options, run, encode: toJSON }], Math.floor(concurrency), receiveAhead);
+    await scheduler.run(signal, shutdownTimeoutSeconds);
 }
 
 export { consume };

@@ -31,13 +31,25 @@ function quickThenSlow(t, jobs) {
   return state;
 }
 
-test("it is off by default", async (t) => {
-  const jobs = await declared();
-  await jobs.sendBatch(batchOf(100));
-  const seen = await watchReceives(t);
-  startWorker(t, [jobs.handler("g", () => {})], { concurrency: 2 });
-  await until(async () => (await groupOf(jobs)).depth === 0);
-  assert.equal(seen.most, 2);
+for (const [name, settings, receiveAhead, expected, handle = () => {}] of [
+  ["by default", {}, undefined, true],
+  ["not if it is switched off", {}, false, false],
+  ["not for slow jobs", {}, undefined, false, () => setTimeout(30)],
+  ["not in a fair group", { fair: true }, undefined, false],
+  ["not with few deliveries", { maxDeliveries: 4 }, undefined, false],
+  ["in any group if it is switched on", { fair: true }, true, true],
+]) {
+  test(`it receives ahead: ${name}`, async (t) => {
+    const jobs = await declared(settings);
+    await jobs.sendBatch(batchOf(expected ? 500 : 60));
+    const seen = await watchReceives(t);
+    startWorker(t, [jobs.handler("g", handle)], { concurrency: 2, receiveAhead });
+    await until(async () => (await groupOf(jobs)).depth === 0);
+    assert.equal(seen.most > 2, expected);
+  });
+}
+
+test("the option is true or false", async () => {
   await assert.rejects(runWorker([], { receiveAhead: 10, signal: AbortSignal.abort() }), /receiveAhead must be true or false/);
 });
 
@@ -58,13 +70,53 @@ test("it receives more than it has slots, runs each job once, and keeps to its l
   assert(seen.most > 4 && most.all <= 4 && most.first <= 2, JSON.stringify([seen, most]));
 });
 
-test("a backlog of quick jobs starves no other type", async (t) => {
-  const [quick, other, order] = [await declared(), await declared(), []];
-  await Promise.all([quick.sendBatch(batchOf(5000)), other.sendBatch(batchOf(20))]);
-  const handlers = [quick, other].map((jobs) => jobs.handler("g", () => void order.push(jobs)));
-  startWorker(t, handlers, { concurrency: 1, receiveAhead: true });
-  await until(() => order.filter((jobs) => jobs === other).length === 20);
-  assert(order.lastIndexOf(other) < 2500, `${order.lastIndexOf(other)} jobs ran before the other type's last`);
+for (const [settings, receiveAhead] of [[{}, true], [{}, undefined], [{ fair: true }, undefined]]) {
+  test(`a backlog of quick jobs starves no other type: ${JSON.stringify({ ...settings, receiveAhead })}`, async (t) => {
+    const [quick, other, order] = [await declared(), await declared(settings), []];
+    await Promise.all([quick.sendBatch(batchOf(5000)), other.sendBatch(batchOf(20))]);
+    const handlers = [quick, other].map((jobs) => jobs.handler("g", () => void order.push(jobs)));
+    startWorker(t, handlers, { concurrency: 1, receiveAhead });
+    await until(() => order.filter((jobs) => jobs === other).length === 20);
+    assert(order.lastIndexOf(other) < 2500, `${order.lastIndexOf(other)} jobs ran before the other type's last`);
+  });
+}
+
+/** Runs a worker with one slot on its defaults, until a job has the next in the buffer. That job runs until `release`. */
+async function blockWithBuffer(t) {
+  const jobs = await declared();
+  const ids = (await jobs.sendBatch(batchOf(1000))).map(({ messageId }) => messageId);
+  const [released, blocked, started] = [Promise.withResolvers(), Promise.withResolvers(), new Set()];
+  const stateOf = async (n) => (await jobs.status(ids[n], "g")).state;
+  let blocking = true;
+  t.after(released.resolve);
+  startWorker(t, [jobs.handler("g", async (n) => {
+    started.add(n);
+    if (n === 999) return blocked.reject(new Error("the worker has never received ahead"));
+    if (!blocking || n % 20 < 19 || started.has(n + 1) || (await stateOf(n + 1)) !== "leased") return;
+    blocking = false;
+    blocked.resolve(n + 1);
+    await released.promise;
+  })], { concurrency: 1 });
+  const next = await blocked.promise;
+  return { jobs, next, id: ids[next], started, stateOf, release: released.resolve };
+}
+
+test("a job that is put back from the buffer keeps its place, and has had no delivery", async (t) => {
+  const { jobs, next, stateOf, release } = await blockWithBuffer(t);
+  await until(async () => (await stateOf(next)) === "ready");
+  const counts = new Map();
+  startWorker(t, [jobs.handler("g", (n, { deliveryCount }) => void counts.set(n, deliveryCount))], { concurrency: 1, receiveAhead: false });
+  await until(() => counts.has(next));
+  assert([...counts.keys()].indexOf(next) < 200 && counts.get(next) === 1, JSON.stringify([...counts]));
+  release();
+});
+
+test("a cancelled job does not start from the buffer", async (t) => {
+  const { jobs, next, id, started, release } = await blockWithBuffer(t);
+  await jobs.cancel(id, "g");
+  release();
+  await until(async () => (await groupOf(jobs)).depth === 0);
+  assert(started.size === 999 && !started.has(next));
 });
 
 test("behind a slow job, it hands its buffer to an idle worker without using up a delivery", async (t) => {
