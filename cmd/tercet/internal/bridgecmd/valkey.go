@@ -19,6 +19,7 @@ import (
 const copyExamples = `
 	tercet valkey copy --from redis://localhost:6380 --to redis://localhost:6379
 	tercet valkey copy --from rediss://app@master.jobs.use1.cache.amazonaws.com:6379 --from-password-file secret --to node1:6379,node2:6379,node3:6379 --match 'bull:*'
+	tercet valkey copy --from localhost:6380 --to localhost:6379 --follow --replace --delete
 	tercet valkey copy --from localhost:6379 --to localhost:6380 --replace --delete
 	tercet valkey copy --from redis://localhost:6380/2 --to redis://localhost:6379/0 --verify-only -o json`
 
@@ -36,6 +37,7 @@ func (a *app) valkeyCommand() *cobra.Command {
 func (a *app) valkeyCopyCommand() *cobra.Command {
 	var ends endpointOptions
 	var o valkeycopy.Options
+	var follow bool
 	cmd := &cobra.Command{
 		Use:   "copy",
 		Short: "Copy all keys from one server to another, and compare both",
@@ -44,20 +46,23 @@ ElastiCache, Valkey or Redis to a Tercet cluster, or the reverse. Either side ma
 databases are copied, unless --from ends in /NUMBER, and function libraries, unless --match is given.
 The source is only read.
 
-Stop the source's clients first: the copy is not a snapshot. The command ends by comparing every key, and
-exits with 4 if one is missing, different or partial. After an interruption, run it again: a key appears at the
-destination only when it is complete, and equal keys are skipped.
+With --follow, the source's clients keep running. When the command says so, stop them and press Ctrl-C: it then
+copies only the keys that have just changed. Without it, stop them first, because the copy is not a snapshot.
+
+Every key is compared, and the command exits with 4 if one is missing, different or partial. After an interruption,
+run it again: a key appears at the destination only when it is complete, and equal keys are skipped.
 
 To update an earlier copy, or to roll back, pass --replace and --delete. Without --force they keep topics
 with HTTP messages, delayed messages, dead letters or settings, and delete nothing for an empty source.`,
 		Example:     cli.Examples(copyExamples),
 		Args:        cobra.NoArgs,
 		Annotations: map[string]string{cli.AnnotationCommandLine: "all"},
-		RunE:        func(cmd *cobra.Command, _ []string) error { return a.valkeyCopy(cmd.Context(), &ends, o) },
+		RunE:        func(cmd *cobra.Command, _ []string) error { return a.valkeyCopy(cmd.Context(), &ends, o, follow) },
 	}
 	f := cmd.Flags()
 	ends.register(f, "", "`address` of the destination (required); list all nodes of a Tercet cluster: a:6379,b:6379,c:6379")
 	f.StringVar(&o.Match, "match", "", "copy only the keys that match this glob `pattern`")
+	f.BoolVar(&follow, "follow", false, "keep copying what changes until Ctrl-C, then finish; needs --replace and --delete")
 	f.BoolVar(&o.Replace, "replace", false, "overwrite keys that differ at the destination")
 	f.BoolVar(&o.Delete, "delete", false, "delete the destination's keys that the source lacks; --match limits them")
 	f.BoolVar(&o.Force, "force", false, "let --replace and --delete discard what only Tercet stores, and --delete follow an empty source")
@@ -69,12 +74,14 @@ with HTTP messages, delayed messages, dead letters or settings, and delete nothi
 // namesDatabase matches an address that ends in a database number.
 var namesDatabase = regexp.MustCompile(`[^/]/\d+/?$`)
 
-func (a *app) valkeyCopy(ctx context.Context, ends *endpointOptions, o valkeycopy.Options) error {
+func (a *app) valkeyCopy(ctx context.Context, ends *endpointOptions, o valkeycopy.Options, follow bool) error {
 	switch {
 	case ends.from == "" || ends.to == "":
 		return cli.Usage(errors.New("--from and --to are required"))
-	case o.VerifyOnly && (o.Replace || o.Delete):
-		return cli.Usage(errors.New("--verify-only writes nothing: leave out --replace and --delete"))
+	case o.VerifyOnly && (o.Replace || o.Delete || follow):
+		return cli.Usage(errors.New("--verify-only writes nothing: leave out --replace, --delete and --follow"))
+	case follow && (!o.Replace || !o.Delete):
+		return cli.Usage(errors.New("--follow overwrites and deletes the destination's keys: pass --replace and --delete, and --match to limit them"))
 	case namesDatabase.MatchString(ends.to) && !namesDatabase.MatchString(ends.from):
 		return cli.Usage(errors.New("--to names a database, so --from must name one too"))
 	}
@@ -89,10 +96,17 @@ func (a *app) valkeyCopy(ctx context.Context, ends *endpointOptions, o valkeycop
 	defer stop()
 	bar := &copyBar{app: a, terminal: cli.IsTerminal(a.Err), drawn: time.Now()}
 	o.Progress, o.Warn = bar.update, bar.warn
-	report, err := valkeycopy.Run(ctx, o)
+	running := ctx
+	if follow {
+		running = context.WithoutCancel(ctx)
+		o.Follow = &valkeycopy.Follow{Cutover: ctx.Done(), Ready: func() {
+			bar.print("The copy has caught up. To cut over, stop the clients of "+o.From.String()+", then press Ctrl-C.", true)
+		}}
+	}
+	report, err := valkeycopy.Run(running, o)
 	bar.end()
 	switch {
-	case err != nil && ctx.Err() != nil:
+	case errors.Is(err, context.Canceled), err != nil && running.Err() != nil:
 		return early(ctx, err)
 	case valkeycopy.Unavailable(err):
 		return cli.WithExit(cli.ExitUnavailable, err)
@@ -158,7 +172,7 @@ type copyBar struct {
 }
 
 func (b *copyBar) update(p valkeycopy.Progress) {
-	if p.Comparing != b.latest.Comparing {
+	if p.Comparing != b.latest.Comparing || p.Following != b.latest.Following {
 		b.end()
 	}
 	b.latest = p
@@ -167,9 +181,11 @@ func (b *copyBar) update(p valkeycopy.Progress) {
 	}
 }
 
-// end draws the last state of a pass.
+// end draws the last state of a pass, or erases that of a round.
 func (b *copyBar) end() {
-	if b.latest.Keys > 0 || b.latest.Bytes > 0 {
+	if b.latest.Following {
+		b.print("", false)
+	} else if b.latest.Keys > 0 || b.latest.Bytes > 0 {
 		b.draw(true)
 	}
 }
@@ -182,6 +198,10 @@ func (b *copyBar) draw(newline bool) {
 		verb = "comparing"
 	}
 	b.drawn = time.Now()
+	if p.Following {
+		b.print(fmt.Sprintf("following: %d changed keys, and %d left for later", p.Keys, p.Postponed), newline)
+		return
+	}
 	filled := int(barWidth * p.Fraction)
 	b.print(fmt.Sprintf("%s [%s%s] %3d%%  %d keys  %s", verb, strings.Repeat("#", filled), strings.Repeat(".", barWidth-filled),
 		int(100*p.Fraction), p.Keys, cli.SizeText(p.Bytes)), newline)

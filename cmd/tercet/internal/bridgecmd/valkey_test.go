@@ -17,6 +17,8 @@ func TestValkeyCopyRefusals(t *testing.T) {
 		"--from HOST":             cli.ExitUsage,
 		"--from HOST --to HOST/3": cli.ExitUsage,
 		"--from HOST --to HOST --verify-only --delete":  cli.ExitUsage,
+		"--from HOST --to HOST --follow --replace":      cli.ExitUsage,
+		"--from HOST --to HOST --follow --verify-only":  cli.ExitUsage,
 		"--from redis://:secret@HOST/2 --to HOST/3":     cli.ExitUnavailable,
 		"--from redis://:secret@HOST --to redis://HOST": cli.ExitUnavailable,
 	} {

@@ -64,10 +64,19 @@ func (c *copier) reader(db *database, s *side, key string, emit func(element) er
 	}}
 }
 
-func (c *copier) digest(ctx context.Context, db *database, s *side, key string, warn func(string)) (d digest, err error) {
+// scope adjusts a comparison.
+type scope struct {
+	// warn, unless nil, is told what the copy lacks although it counts as equal.
+	warn func(string)
+	// skipEntries leaves out the entries of a stream.
+	skipEntries bool
+}
+
+func (c *copier) digest(ctx context.Context, db *database, s *side, key string, in scope) (d digest, err error) {
+	warn := in.warn
 	r := c.reader(db, s, key, func(e element) error { d.add(e); return nil })
 	var left []string
-	r.warn = warn
+	r.warn, r.skipEntries = warn, in.skipEntries
 	if warn != nil {
 		r.leftOut = func(what string) { left = append(left, what) }
 	}
@@ -84,14 +93,14 @@ func (c *copier) digest(ctx context.Context, db *database, s *side, key string, 
 
 // compare reads a key on both sides. It looks twice before it reports a difference, because a key or field may expire between
 // the two reads, and a scan repeats elements if the server resizes its table.
-func (c *copier) compare(ctx context.Context, db *database, key string, warn func(string)) (state, error) {
+func (c *copier) compare(ctx context.Context, db *database, key string, in scope) (state, error) {
 	result := equal
 	for range 2 {
-		source, err := c.digest(ctx, db, db.from, key, warn)
+		source, err := c.digest(ctx, db, db.from, key, in)
 		if err != nil || source.kind == "none" {
 			return gone, err
 		}
-		copied, err := c.digest(ctx, db, db.to, key, nil)
+		copied, err := c.digest(ctx, db, db.to, key, scope{skipEntries: in.skipEntries})
 		switch {
 		case err != nil && !errors.Is(err, errUnsupported):
 			return different, err
@@ -102,15 +111,20 @@ func (c *copier) compare(ctx context.Context, db *database, key string, warn fun
 		default:
 			return equal, nil
 		}
-		warn = nil
+		in.warn = nil
 	}
 	return result, nil
+}
+
+// warning is the scope of a comparison that shows its warnings.
+func (c *copier) warning(db *database, key string) scope {
+	return scope{warn: func(text string) { c.warn(db.from, key, text) }}
 }
 
 func (c *copier) compareKey(ctx context.Context, db *database, key string) error {
 	var result state
 	err := retry(ctx, func() (err error) {
-		result, err = c.compare(ctx, db, key, func(text string) { c.warn(db.from, key, text) })
+		result, err = c.compare(ctx, db, key, c.warning(db, key))
 		return err
 	})
 	switch {

@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"strconv"
 	"sync"
+	"sync/atomic"
 
 	"tercet.dev/tercet/compat/gateway"
 )
@@ -31,14 +32,19 @@ type Options struct {
 	Partial bool
 	// VerifyOnly compares and writes nothing.
 	VerifyOnly bool
+	// Follow is nil for a single copy.
+	Follow *Follow
 	// Progress and Warn may be nil. They are called one at a time.
 	Progress func(Progress)
 	Warn     func(string)
 }
 
-// Progress is the state of a pass over the source's keys.
+// Progress is the state of a pass over the source's keys, or of a round of Follow.
 type Progress struct {
 	Comparing bool
+	// Following is set for a round. Keys then counts its keys, and Postponed those that it leaves for later.
+	Following bool
+	Postponed int
 	// Keys counts the keys that were handled. Fraction estimates their share, from 0 to 1.
 	Keys     int64
 	Fraction float64
@@ -99,6 +105,10 @@ type copier struct {
 	warnings       int
 	// protected is set once checkDiscard has kept a key.
 	protected bool
+	// copiedOnce is set once the destination's keys are this run's own copies.
+	copiedOnce bool
+	// wrote, unless nil, is called under the lock for each key that was copied or deleted.
+	wrote func(key string)
 }
 
 // database is a pair of databases.
@@ -108,6 +118,8 @@ type database struct {
 	hasKeys bool
 	// wasEmpty is set if the destination had no key when the run began.
 	wasEmpty bool
+	// littered is set while the destination may have temporary keys of failed attempts.
+	littered atomic.Bool
 }
 
 // Run copies and then compares. A key that cannot be copied is a warning and shows in the report. After an error, the report is incomplete.
@@ -120,25 +132,38 @@ func Run(ctx context.Context, o Options) (Report, error) {
 		}
 	}()
 	err := c.open(ctx)
-	if err == nil && !o.VerifyOnly {
-		err = c.pass(ctx, false, c.copyKey)
-	}
-	if err == nil {
-		err = c.pass(ctx, true, c.compareKey)
-	}
-	for _, db := range c.databases {
-		if err == nil {
-			err = c.findExtras(ctx, db)
-		}
-	}
-	if err == nil {
-		err = c.copyLibraries(ctx, c.databases[0])
-	}
-	if err == nil && c.protected {
-		err = fmt.Errorf("some of the destination's topics were kept: --match can leave them out, and %w", errProtected)
+	if err == nil && o.Follow != nil {
+		err = c.follow(ctx)
+	} else if err == nil {
+		err = c.copyAll(ctx)
 	}
 	c.report.Equal = err == nil && c.report.Missing+c.report.Different == 0 && len(c.report.Libraries.Unequal) == 0 && (c.report.Partial == 0 || o.Partial)
 	return c.report, err
+}
+
+func (c *copier) copyAll(ctx context.Context) error {
+	if !c.VerifyOnly {
+		if err := c.pass(ctx, false, c.copyKey); err != nil {
+			return err
+		}
+	}
+	if err := c.pass(ctx, true, c.compareKey); err != nil {
+		return err
+	}
+	return c.tidy(ctx)
+}
+
+// tidy follows a comparison of the source's keys, and deals with all else.
+func (c *copier) tidy(ctx context.Context) error {
+	for _, db := range c.databases {
+		if err := c.findExtras(ctx, db); err != nil {
+			return err
+		}
+	}
+	if err := c.copyLibraries(ctx, c.databases[0]); err != nil {
+		return err
+	}
+	return c.checkProtected()
 }
 
 // open connects to each database of the source and to its counterpart, before anything is copied.
@@ -180,11 +205,12 @@ func (c *copier) pass(ctx context.Context, comparing bool, visit func(context.Co
 	c.progress, c.scanned = Progress{Comparing: comparing}, 0
 	for _, db := range c.databases {
 		before, scanned := c.report, c.scanned
+		db.hasKeys = false
 		err := retry(ctx, func() error {
 			// A cursor does not survive a failover, so the scan starts again.
-			before.Copied, before.Discarded = c.report.Copied, c.report.Discarded
+			before.Copied, before.Deleted, before.Discarded = c.report.Copied, c.report.Deleted, c.report.Discarded
 			c.report, c.scanned = before, scanned
-			return db.from.forEachKey(ctx, c.Match, func(n int) { c.update(func() { c.scanned += int64(n) }) }, func(ctx context.Context, key string) error {
+			return db.from.forEachKey(ctx, selection{match: c.Match}, func(n int) { c.update(func() { c.scanned += int64(n) }) }, func(ctx context.Context, key string) error {
 				if isTemporary(key) {
 					return nil
 				}
@@ -235,22 +261,37 @@ func (c *copier) differ(count *int64, s *side, key, kind string) {
 	})
 }
 
-var errConflict = errors.New("the destination has a different value, type or expiry; --replace overwrites it")
+// noteWrite counts a key that was copied or deleted.
+func (c *copier) noteWrite(count *int64, key string) {
+	c.update(func() {
+		*count++
+		if c.wrote != nil {
+			c.wrote(key)
+		}
+	})
+}
+
+var (
+	errConflict = errors.New("the destination has a different value, type or expiry; --replace overwrites it")
+	errGone     = errors.New("only the destination has the key")
+)
 
 // reconcile copies a key unless the destination has it already.
-func (c *copier) reconcile(ctx context.Context, db *database, key string) error {
+func (c *copier) reconcile(ctx context.Context, db *database, key string, s scope) error {
 	exists, err := db.to.exists(ctx, key)
 	if err != nil {
 		return err
 	}
 	if exists {
-		switch state, err := c.compare(ctx, db, key, nil); {
-		case err != nil || state == equal || state == gone:
+		switch state, err := c.compare(ctx, db, key, s); {
+		case err != nil || state == equal:
 			return err
+		case state == gone:
+			return errGone
 		case state == different && !c.Replace:
 			return errConflict
 		}
-		if err := c.checkDiscard(ctx, db, key); err != nil {
+		if err := c.checkDiscard(ctx, db, key, !c.copiedOnce); err != nil {
 			return err
 		}
 	}
@@ -259,16 +300,19 @@ func (c *copier) reconcile(ctx context.Context, db *database, key string) error 
 
 func (c *copier) copyKey(ctx context.Context, db *database, key string) error {
 	err := retry(ctx, func() (err error) {
-		if db.wasEmpty {
+		if db.wasEmpty && !c.copiedOnce {
 			err = c.transfer(ctx, db, key, false)
 		} else {
-			err = c.reconcile(ctx, db, key)
+			err = c.reconcile(ctx, db, key, scope{})
 		}
 		if errors.Is(err, errAppeared) {
-			err = c.reconcile(ctx, db, key)
+			err = c.reconcile(ctx, db, key, scope{})
 		}
 		return err
 	})
+	if errors.Is(err, errGone) {
+		return nil
+	}
 	if err != nil && !endsRun(err) {
 		c.warn(db.from, key, "not copied: "+err.Error())
 		return nil
@@ -279,14 +323,14 @@ func (c *copier) copyKey(ctx context.Context, db *database, key string) error {
 // findExtras counts or deletes the keys that only the destination has.
 func (c *copier) findExtras(ctx context.Context, db *database) error {
 	if !c.VerifyOnly {
-		if err := c.removeTemporaries(ctx, db.to); err != nil {
+		if err := c.removeTemporaries(ctx, db); err != nil {
 			return err
 		}
 	}
 	before := c.report
 	return retry(ctx, func() error {
 		c.report.Extra, c.report.Differences = before.Extra, before.Differences
-		return db.to.forEachKey(ctx, c.Match, func(int) {}, func(ctx context.Context, key string) error {
+		return db.to.forEachKey(ctx, selection{match: c.Match}, func(int) {}, func(ctx context.Context, key string) error {
 			return retry(ctx, func() error { return c.checkExtra(ctx, db, key) })
 		})
 	})
@@ -303,19 +347,30 @@ func (c *copier) checkExtra(ctx context.Context, db *database, key string) error
 			return fmt.Errorf("database %d of the source has no key to copy, so --delete would erase database %d of the destination: %w",
 				db.from.database, db.to.database, errEmptySource)
 		}
-		if err := c.checkDiscard(ctx, db, key); errors.Is(err, errProtected) {
-			c.warn(db.to, key, "not deleted: "+err.Error())
-			return nil
-		} else if err != nil {
-			return err
-		}
-		n, err := db.to.do(ctx, key, "UNLINK").AsInt64()
-		c.update(func() { c.report.Deleted += n })
-		return err
+		return c.remove(ctx, db, key, !db.wasEmpty)
 	}
 	exists, err := db.to.exists(ctx, key) // It may have expired on both sides.
 	if exists {
 		c.differ(&c.report.Extra, db.to, key, "extra")
 	}
 	return err
+}
+
+// remove deletes a key at the destination. A key that was about to expire does not count, since the two clocks may differ.
+func (c *copier) remove(ctx context.Context, db *database, key string, foreign bool) error {
+	if err := c.checkDiscard(ctx, db, key, foreign); errors.Is(err, errProtected) {
+		c.warn(db.to, key, "not deleted: "+err.Error())
+		return nil
+	} else if err != nil {
+		return err
+	}
+	replies, err := db.to.pipeline(ctx, key, command{name: "PTTL"}, command{name: "UNLINK"})
+	if err != nil {
+		return err
+	}
+	left, _ := replies[0].AsInt64()
+	if deleted, _ := replies[1].AsBool(); deleted && (left < 0 || left > expirySlack) {
+		c.noteWrite(&c.report.Deleted, key)
+	}
+	return nil
 }

@@ -48,6 +48,8 @@ type reader struct {
 	// does not work in a copy.
 	leftOut func(what string)
 	warn    func(text string)
+	// skipEntries reads a stream as if it had no entries.
+	skipEntries bool
 	// plainScores is set once a sorted set has a score that is no geohash.
 	plainScores bool
 	// largest is the size of the largest reply so far.

@@ -44,16 +44,14 @@ func (s *side) eachShard(ctx context.Context, match string, read func(valkey.Ded
 		if err != nil {
 			return err
 		}
-		for _, addr := range slices.Compact(slices.Sorted(slices.Values(owners))) {
+		for _, addr := range distinct(owners) {
 			var own []string
 			for slot, key := range probes {
 				if owners[slot] == addr {
 					own = append(own, key)
 				}
 			}
-			target := s.target
-			target.Addr, target.Others, target.Mode = addr, nil, gateway.Single
-			shard, err := target.Dial()
+			shard, err := s.dialShard(addr)
 			if err == nil {
 				err = readShard(ctx, shard, own, read)
 				shard.Close()
@@ -66,6 +64,21 @@ func (s *side) eachShard(ctx context.Context, match string, read func(valkey.Ded
 		}
 		return nil
 	})
+}
+
+func distinct(addresses []string) []string {
+	// Most repeat their neighbour, which is cheaper to find than to sort.
+	return slices.Compact(slices.Sorted(slices.Values(slices.Compact(slices.Clone(addresses)))))
+}
+
+// dialShard returns a client of one server: that at addr, or with "" the side's own.
+func (s *side) dialShard(addr string) (valkey.Client, error) {
+	target := s.target
+	target.Mode = gateway.Single
+	if addr != "" {
+		target.Addr, target.Others = addr, nil
+	}
+	return target.Dial()
 }
 
 func readShard(ctx context.Context, shard valkey.Client, probes []string, read func(valkey.DedicatedClient) error) error {

@@ -103,6 +103,9 @@ func (r *reader) readLastID(ctx context.Context, stream info, newest string) (co
 
 func (r *reader) readEntries(ctx context.Context) (newest string, err error) {
 	newest, from, overHTTP := "0-0", "-", 0
+	if r.skipEntries {
+		return newest, nil
+	}
 	err = paginate(func(count int) (bytes int, more bool, err error) {
 		entries, err := r.do(ctx, r.key, "XRANGE", from, "+", "COUNT", strconv.Itoa(count)).AsXRangeSlices()
 		if err != nil {

@@ -39,8 +39,9 @@ func (r *reader) inspect(ctx context.Context, of, name string, args ...string) e
 
 var errProtected = errors.New("--force discards what only Tercet stores")
 
-// checkDiscard returns errProtected if overwriting or deleting a key would lose such state.
-func (c *copier) checkDiscard(ctx context.Context, db *database, key string) error {
+// checkDiscard returns errProtected if overwriting or deleting a key would lose such state. It counts a stream that is
+// foreign, as opposed to this run's own copy.
+func (c *copier) checkDiscard(ctx context.Context, db *database, key string, foreign bool) error {
 	if !db.to.tercet {
 		return nil
 	}
@@ -61,6 +62,16 @@ func (c *copier) checkDiscard(ctx context.Context, db *database, key string) err
 			return fmt.Errorf("the destination would lose %s; %w", strings.Join(lost, "; "), errProtected)
 		}
 	}
-	c.update(func() { c.report.Discarded++ })
+	if foreign {
+		c.update(func() { c.report.Discarded++ })
+	}
+	return nil
+}
+
+// checkProtected fails if checkDiscard has kept a key.
+func (c *copier) checkProtected() error {
+	if c.protected {
+		return fmt.Errorf("some of the destination's topics were kept: --match can leave them out, and %w", errProtected)
+	}
 	return nil
 }

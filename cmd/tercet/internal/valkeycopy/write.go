@@ -47,13 +47,14 @@ func (s *side) temporaryName(key string) (name string) {
 }
 
 // removeTemporaries deletes what failed attempts and interrupted runs have left of the keys that match.
-func (c *copier) removeTemporaries(ctx context.Context, s *side) error {
+func (c *copier) removeTemporaries(ctx context.Context, db *database) error {
+	db.littered.Store(false)
 	return retry(ctx, func() error {
-		return s.forEachKey(ctx, c.Match+"*"+temporaryMark+"*", func(int) {}, func(ctx context.Context, key string) error {
+		return db.to.forEachKey(ctx, selection{match: c.Match + "*" + temporaryMark + "*"}, func(int) {}, func(ctx context.Context, key string) error {
 			if !isTemporary(key) {
 				return nil
 			}
-			return s.do(ctx, key, "UNLINK").Error()
+			return db.to.do(ctx, key, "UNLINK").Error()
 		})
 	})
 }
@@ -67,6 +68,8 @@ type writer struct {
 	key             string
 	batch           []command
 	elements, bytes int
+	// sent is set once the key may exist.
+	sent bool
 }
 
 func (w *writer) add(e element) {
@@ -85,7 +88,7 @@ func (w *writer) flush(ctx context.Context) error {
 		return nil
 	}
 	_, err := w.pipeline(ctx, w.key, w.batch...)
-	w.batch, w.elements, w.bytes = nil, 0, 0
+	w.batch, w.elements, w.bytes, w.sent = nil, 0, 0, true
 	return err
 }
 
@@ -122,8 +125,11 @@ func (c *copier) transfer(ctx context.Context, db *database, key string, overwri
 			return nil
 		}
 	}
-	if !endsRun(err) {
+	if w.sent && !endsRun(err) {
 		err = errors.Join(err, db.to.do(ctx, w.key, "UNLINK").Error())
+	}
+	if w.sent && err != nil {
+		db.littered.Store(true)
 	}
 	return err
 }
@@ -143,7 +149,7 @@ func (c *copier) rename(ctx context.Context, s *side, temporary, key string, ove
 		return nil
 	}
 	if err == nil {
-		c.update(func() { c.report.Copied++ })
+		c.noteWrite(&c.report.Copied, key)
 	}
 	return err
 }
