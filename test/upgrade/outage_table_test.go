@@ -55,8 +55,8 @@ var availabilities = []availability{
 	{"the console's pages", "yyyyy", []string{
 		"GET /", "GET /v1/console/status", "GET /v1/console/cluster", "GET /v1/console/overview", "GET /v1/console/topics",
 		"GET /v1/console/groups", "GET /v1/console/topics/t"}},
-	{"messages in those two" + anonymously, "yyyyy", payloadReads},
-	{"messages in those two" + asStored, "ynnyy", payloadReads},
+	{"payloads in stale reads and the console" + anonymously, "yyyyy", payloadReads},
+	{"payloads in stale reads and the console" + asStored, "ynnyy", payloadReads},
 	{"other reads of topics and groups", "ynnyy", []string{
 		"GET /v1/topics", "GET /v1/topics/t", "GET /v1/topics/t/groups/g?rates=false", "GET /v1/topics/t/messages", "GET /metrics/topics?match=t"}},
 	{"publish, receive, acknowledge", "ynnyy", []string{"consume t", "consume spread", "consume small"}},
