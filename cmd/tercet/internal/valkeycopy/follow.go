@@ -95,7 +95,6 @@ func (c *copier) follow(ctx context.Context) error {
 			c.warnf("%v, so all keys are compared again; a cutover now would wait for that", err)
 		case errors.Is(err, errGap), errors.Is(err, errSilent):
 			tracking = err
-			f.warnSilent(err)
 		default:
 			return err
 		}
@@ -103,6 +102,7 @@ func (c *copier) follow(ctx context.Context) error {
 	if err := c.checkProtected(); err != nil {
 		return err
 	}
+	f.warnSilent(tracking)
 	c.Follow.Ready()
 	<-starting.Done()
 	return c.copyAll(ctx)
@@ -129,6 +129,7 @@ func (f *follower) whileTracking(ctx context.Context, run func() error) (err err
 		f.lastWritten = key
 		f.destination.mark(key) // It must be compared even if it is not announced.
 	}
+	defer func() { f.wrote = nil }()
 	return run()
 }
 
@@ -220,8 +221,9 @@ func (f *follower) conclude(ctx context.Context) error {
 type method int
 
 const (
-	// compareFirst copies the key if it differs. unlessLarge does the same, but postpones a large key.
+	// compareFirst copies the key if it differs.
 	compareFirst method = iota
+	// unlessLarge copies a key that has changed at the source without comparing it, or postpones it if it is large.
 	unlessLarge
 	// overwrite copies a postponed key without comparing it.
 	overwrite
@@ -229,11 +231,12 @@ const (
 
 // round refreshes the keys that have changed, and the postponed ones that are due. A final round postpones no large key.
 func (f *follower) round(ctx context.Context, final bool) error {
+	postponed := len(f.postponed)
 	work, err := f.plan(ctx, final)
 	if err != nil {
 		return err
 	}
-	f.update(func() { f.progress = Progress{Following: true, Keys: int64(len(work)), Postponed: len(f.postponed)} })
+	f.update(func() { f.progress = Progress{Following: true, Keys: int64(len(work)), Postponed: postponed} })
 	group, refreshing := errgroup.WithContext(ctx)
 	group.SetLimit(workers)
 	for at, how := range work {
@@ -327,10 +330,10 @@ func (f *follower) refresh(ctx context.Context, at location, s scope, how method
 		}
 	}
 	err := retry(ctx, func() (err error) {
-		if how == overwrite {
-			err = f.replace(ctx, at.db, at.key)
-		} else {
+		if how == compareFirst {
 			err = f.reconcile(ctx, at.db, at.key, s)
+		} else {
+			err = f.replace(ctx, at.db, at.key)
 		}
 		if errors.Is(err, errGone) {
 			err = f.remove(ctx, at.db, at.key, false)

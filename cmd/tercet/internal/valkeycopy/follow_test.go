@@ -119,6 +119,9 @@ func TestFollow(t *testing.T) {
 			to.await("2", "GET", "changed")
 			to.database(5).await("1", "GET", "moved")
 			from.await("0", "EXISTS", "expiring")
+			from.database(6).run("XADD only * f v")
+			to.database(6).await("1", "EXISTS", "only")
+			from.database(6).run("DEL only")
 
 			t.Log("so do those of the last moment, those to a group, and the undoing of those at the destination")
 			to.run("SET text wrong", "DEL hash", "XACK events billing 1-1")
@@ -294,6 +297,20 @@ func TestFollowReportsAKeyThatCannotBeCopied(t *testing.T) {
 	f.cutover()
 	<-f.ended
 	if f.err != nil || f.report.Equal || f.report.Keys != 2 || f.report.Missing != 1 {
+		t.Errorf("%+v", f.report)
+	}
+}
+
+func TestFollowEndsWhenTheDestinationIsFull(t *testing.T) {
+	testenv.Integration(t)
+	t.Parallel()
+	from, to := startValkey(t), startValkey(t)
+	from.run("SET k 1")
+	f := startFollowing(t, from, to, Options{})
+	to.run("CONFIG SET maxmemory 1")
+	from.run("INCR k")
+	<-f.ended
+	if !refusedWith(f.err, "OOM") || f.report.Equal {
 		t.Errorf("%+v", f.report)
 	}
 }

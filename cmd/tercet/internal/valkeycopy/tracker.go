@@ -59,7 +59,7 @@ func track(ctx context.Context, s *side, match string) (t *tracker, err error) {
 		}
 		return err
 	})
-	if err != nil && !Unavailable(err) && ctx.Err() == nil {
+	if err != nil && !endsRun(err) || refusedWith(err, "NOPERM") {
 		err = fmt.Errorf("the %s %w (%w)", s.name, errSilent, err)
 	}
 	return t, err
