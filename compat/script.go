@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"context"
 	"slices"
 
 	"github.com/hashicorp/go-hclog"
@@ -17,6 +18,7 @@ import (
 	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/compat/internal/tracking"
 	"tercet.dev/tercet/compat/resp"
+	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/raft"
@@ -31,6 +33,11 @@ func RunScripts(node *raft.Node, log hclog.Logger, reserveOutboxes bool) {
 	})
 	node.OnScript(r.Run)
 	node.OnBroadcast(r.Received)
+}
+
+// Eval runs a Lua script for another part of the node, also if it has no Valkey port. See scripting.Eval.
+func Eval(ctx context.Context, node *raft.Node, db uint8, source string, keys, args []string) (kv.Value, error) {
+	return scripting.Eval(ctx, node, db, source, keys, args)
 }
 
 func (s *Server) newScriptRunner() *scripting.Runner {
