@@ -101,6 +101,9 @@ func (c *Call) AdmitPayloads() error {
 	return nil
 }
 
+// Audit adds names and values to the audit line of a request that changes something. Quote a value that the client has chosen.
+func (c *Call) Audit(namesAndValues ...any) { c.x.Audit = append(c.x.Audit, namesAndValues...) }
+
 // NeedLevel returns an error unless the cluster has the feature level that something needs.
 func (c *Call) NeedLevel(level uint32, what string) error {
 	if e := c.x.NeedLevel(level, what); e != nil {

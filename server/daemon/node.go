@@ -321,7 +321,7 @@ func (n *Node) extensions(scheduler *schedule.Scheduler) []server.Extension {
 		backup.Extension(n.Raft),
 		debug.Extension(n.cfg.Flags),
 		readers.Extension(&n.readers, n.cells),
-		n.cells.AtRoot(n.jobQueues.Extension(), "", jobqueues.ListPath),
+		n.cells.AtRoot(n.jobQueues.Extension(), "", jobqueues.ListPath, jobqueues.JobsPath, jobqueues.RetryPath),
 		n.cells.AtRoot(n.regions.Extension(), region.ResidencyTable, "/v1/regions", "/v1/topics/{topic}/residency"),
 		n.cells.AtRoot(n.cells.GuardCredentials(aclusers.Extension(n.valkeyBackend(), n.cfg.Valkey.ACL)), ""),
 		n.guardCells(n.cells.Extension()),

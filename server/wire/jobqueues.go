@@ -47,4 +47,20 @@ type JobQueue struct {
 	// Overdue counts the delayed jobs that were due over a minute ago, unless the queue is paused.
 	// They count as waiting in OldestSeconds and JobQueues.Depth, and nowhere else.
 	Overdue int64 `json:"overdue,omitempty"`
+	// Obstacle is set if the keys show why waiting jobs do not run.
+	Obstacle string `json:"obstacle,omitempty"`
+	// FailedRecently counts those of Failed that have failed within RecentFailure.
+	FailedRecently int64 `json:"failedRecently,omitempty"`
+	// DueAfterTimeout counts the delayed tasks of Celery that are due more than its default visibility timeout from now.
+	DueAfterTimeout int64 `json:"dueAfterTimeout,omitempty"`
 }
+
+// The obstacles of a job queue.
+const (
+	NoWorker         = "no-worker"
+	RateLimit        = "rate-limit"
+	ConcurrencyLimit = "concurrency-limit"
+)
+
+// RecentFailure is the period of JobQueue.FailedRecently.
+const RecentFailure = 15 * time.Minute

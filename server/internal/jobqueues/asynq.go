@@ -1,13 +1,15 @@
 package jobqueues
 
 import (
+	"strconv"
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/server/wire"
 )
 
 // Asynq's root is what precedes "asynq:". The keys of a queue begin with asynq:{NAME}, and hold the IDs of tasks.
-var asynq = framework{name: "asynq", defaults: []string{""}, read: readAsynq,
+var asynq = framework{name: "asynq", defaults: []string{""}, read: readAsynq, sources: asynqSources,
 	rootOfKey: func(key string, kind proto.KeyType) (string, bool) {
 		root, ok := namespaceOf(key, "asynq:queues")
 		return root, ok && kind == proto.KeySet
@@ -36,6 +38,11 @@ func readAsynq(k *keys, root string) (queues []queue) {
 			}
 			return undatedJob(key("t:" + id)) // an operator has run it again, or a worker has returned it
 		})
+		q.noteFailures(k, key("archived"), 1)
+		// A server's score is the end of its heartbeat.
+		if q.needsWorker() && !k.is("zcount", root+"asynq:servers", strconv.FormatInt(k.now.Unix(), 10), "+inf") {
+			q.obstacle = wire.NoWorker
+		}
 		queues = append(queues, q)
 	}
 	return queues

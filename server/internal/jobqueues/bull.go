@@ -8,12 +8,14 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/server/wire"
 )
 
 // The root of a queue of BullMQ or Bull is PREFIX:NAME. Its lists and sorted sets hold the IDs of jobs, and ROOT:ID is a job's hash.
 var (
-	bullMQ = framework{name: "bullmq", rootOfKey: bullRoot(":meta", proto.KeyHash), rootOfQueue: hasColon, read: readBullMQ}
-	bull   = framework{name: "bull", rootOfKey: bullRoot(":id", proto.KeyString), rootOfQueue: hasColon, read: readBull}
+	bullMQ = framework{name: "bullmq", rootOfKey: bullRoot(":meta", proto.KeyHash), rootOfQueue: hasColon, read: readBullMQ,
+		sources: bullSources, retrier: bullMQRetrier}
+	bull = framework{name: "bull", rootOfKey: bullRoot(":id", proto.KeyString), rootOfQueue: hasColon, read: readBull, sources: bullSources}
 )
 
 func bullRoot(suffix string, kind proto.KeyType) func(string, proto.KeyType) (string, bool) {
@@ -40,6 +42,7 @@ func readBullMQ(k *keys, root string) []queue {
 	if k.is("exists", root+":groups") { // BullMQ Pro keeps waiting jobs in groups too
 		q.waiting, q.inexact = nil, true
 	}
+	q.obstacle = bullObstacle(k, &q)
 	return []queue{q}
 }
 
@@ -49,7 +52,27 @@ func readBull(k *keys, root string) []queue {
 	}
 	q := readBullStates(k, root, k.is("exists", root+":meta-paused"))
 	q.inexact = q.inexact || k.is("exists", root+":priority") // the list is then ordered by priority
+	q.obstacle = bullObstacle(k, &q)
 	return []queue{q}
+}
+
+// bullObstacle cannot tell whether a rate limit in the workers' options is reached, because only its counter is stored.
+func bullObstacle(k *keys, q *queue) string {
+	if !q.needsWorker() {
+		return ""
+	}
+	limits := k.fields(q.name+":meta", "max", "concurrency")
+	started, limited := k.text("get", q.name+":limiter")
+	newest, _ := k.text("lindex", q.name+":active", "0")
+	switch {
+	case limited && number(started) >= number(limits[0]):
+		return wire.RateLimit
+	case !limited && !k.is("exists", q.name+":stalled-check", q.name+":"+newest+":lock"): // a worker renews both every 30 seconds
+		return wire.NoWorker
+	case limits[1] != "" && float64(orZero(q.running)) >= number(limits[1]):
+		return wire.ConcurrencyLimit
+	}
+	return ""
 }
 
 // isBull needs more than the counter ROOT:id, which many programs have: a job, or a key that only Bull writes.
@@ -69,12 +92,16 @@ func isBull(k *keys, root string) bool {
 		hasJob("lrange", "wait", "paused", "active") || hasJob("zrange", "delayed", "failed", "completed")
 }
 
+// bullDelayed returns the set of delayed jobs. A score has milliseconds, and then 12 bits that order the jobs.
+func bullDelayed(root string) delayedSet { return delayedSet{root + ":delayed", 1000 << 12} }
+
 // readBullStates reads the keys that BullMQ and Bull have in common.
 func readBullStates(k *keys, root string, paused bool) queue {
 	q := queue{name: root, paused: paused || k.is("hexists", root+":meta", "paused"), waiting: new(int64(0)),
 		running: k.count("llen", root+":active"), delayed: k.count("zcard", root+":delayed"), failed: k.count("zcard", root+":failed")}
-	if positive(q.delayed) { // a score has milliseconds, and then 12 bits that order the jobs
-		q.noteOverdue(delayedSet{root + ":delayed", 1000 << 12}.overdue(k, 0))
+	q.noteFailures(k, root+":failed", 1000)
+	if positive(q.delayed) {
+		q.noteOverdue(bullDelayed(root).overdue(k, 0))
 	}
 	for _, list := range []string{root + ":wait", root + ":paused"} {
 		length := k.count("llen", list)

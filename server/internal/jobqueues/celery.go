@@ -14,10 +14,13 @@ const (
 	celerySeparator = "\x06\x16"
 	// celeryPriorityMax is the highest number that a message's priority can have, whatever the steps.
 	celeryPriorityMax = 9
+	// celeryVisibilityTimeout is the default time after which a task that a worker still holds is delivered again.
+	celeryVisibilityTimeout = time.Hour
 )
 
 // Celery's root is the set of an exchange's bindings, after the global key prefix. A queue is one list for each priority.
-var celery = framework{name: "celery", defaults: []string{celeryBindings + "celery"}, read: readCelery,
+var celery = framework{name: "celery", defaults: []string{celeryBindings + "celery"}, read: readCelery, sources: celerySources,
+	unrecorded: "Celery does not record which of a queue's tasks are running or have failed",
 	rootOfKey: func(key string, kind proto.KeyType) (string, bool) {
 		return key, kind == proto.KeySet && strings.Contains(key, celeryBindings)
 	},
@@ -45,11 +48,7 @@ func readCelery(k *keys, root string) (queues []queue) {
 			continue
 		}
 		q := queue{name: prefix + name, waiting: new(int64(0))}
-		for priority := 0; priority <= celeryPriorityMax; priority++ {
-			list := q.name
-			if priority > 0 {
-				list += separator + strconv.Itoa(priority)
-			}
+		for _, list := range celeryLists(q.name, separator) {
 			length := k.count("llen", list)
 			q.waiting = sum(q.waiting, length)
 			if !positive(length) {
@@ -66,10 +65,20 @@ func readCelery(k *keys, root string) (queues []queue) {
 				q.waiting = nil
 			}
 		}
-		q.delayed = celeryDelayed(k, prefix).of(name)
+		etas := celeryDelayed(k, prefix)
+		q.delayed, q.dueAfterTimeout = etas.delayed.of(name), etas.afterTimeout[name]
 		queues = append(queues, q)
 	}
 	return queues
+}
+
+// celeryLists returns the keys of a queue, one for each priority.
+func celeryLists(key, separator string) []string {
+	lists := []string{key}
+	for priority := 1; priority <= celeryPriorityMax; priority++ {
+		lists = append(lists, key+separator+strconv.Itoa(priority))
+	}
+	return lists
 }
 
 // parseCeleryBinding splits a routing key, a pattern and a queue. They are joined by the same separator as a queue and its priority.
@@ -87,11 +96,14 @@ func parseCeleryBinding(binding, exchange string) (name, separator string, ok bo
 	return "", "", false
 }
 
-func celeryDelayed(k *keys, prefix string) byQueue {
+// celeryETAs counts the tasks that workers hold until their ETA, and those of them that are due after celeryVisibilityTimeout.
+type celeryETAs struct{ delayed, afterTimeout byQueue }
+
+func celeryDelayed(k *keys, prefix string) celeryETAs {
 	delayed, cached := k.celeryDelayed[prefix]
 	if !cached {
 		if k.celeryDelayed == nil {
-			k.celeryDelayed = map[string]byQueue{}
+			k.celeryDelayed = map[string]celeryETAs{}
 		}
 		delayed = readCeleryDelayed(k, prefix)
 		k.celeryDelayed[prefix] = delayed
@@ -99,10 +111,10 @@ func celeryDelayed(k *keys, prefix string) byQueue {
 	return delayed
 }
 
-// readCeleryDelayed counts the messages that workers hold until their ETA. It returns nil if one was routed through an exchange, or if
-// there is no hash of unacknowledged messages, which can be configured with another name.
-func readCeleryDelayed(k *keys, prefix string) byQueue {
-	delayed, held := byQueue{}, false
+// readCeleryDelayed leaves the delayed tasks unknown if one was routed through an exchange, or if there is no hash of unacknowledged
+// messages, which can be configured with another name.
+func readCeleryDelayed(k *keys, prefix string) celeryETAs {
+	etas, held := celeryETAs{byQueue{}, byQueue{}}, false
 	if !k.eachInHash(prefix+"unacked", func(value []byte) bool {
 		var (
 			m              celeryMessage
@@ -114,11 +126,14 @@ func readCeleryDelayed(k *keys, prefix string) byQueue {
 		}
 		eta, err := time.Parse(time.RFC3339Nano, m.Headers.ETA)
 		if eta.After(k.now) {
-			delayed[name]++
+			etas.delayed[name]++
+		}
+		if eta.Sub(k.now) > celeryVisibilityTimeout && exchange == "" {
+			etas.afterTimeout[name]++
 		}
 		return err == nil && exchange == ""
 	}) || !held {
-		return nil
+		etas.delayed = nil
 	}
-	return delayed
+	return etas
 }

@@ -1,5 +1,5 @@
-// Package jobqueues finds the queues of BullMQ, Bull, Sidekiq, Celery, RQ, Resque and Asynq among a node's Valkey keys, and counts their
-// jobs. It only reads, through the queries that the engine has for any client. DESIGN.md has the layouts and the costs.
+// Package jobqueues finds the queues of BullMQ, Bull, Sidekiq, Celery, RQ, Resque and Asynq among a node's Valkey keys, and counts,
+// searches and retries their jobs. It uses only the commands that any client has. DESIGN.md has the layouts and the costs.
 package jobqueues
 
 import (
@@ -23,6 +23,12 @@ type framework struct {
 	defaults []string
 	// read returns the queues at a root, or none if the keys are not the framework's.
 	read func(k *keys, root string) []queue
+	// sources returns the keys that hold the jobs of a queue, in the order of wire.JobStates.
+	sources func(k *keys, root, name string) []source
+	// unrecorded says which jobs have no source.
+	unrecorded string
+	// retrier is nil if only the framework can retry its jobs.
+	retrier func(k *keys, root, name string) retrier
 }
 
 var frameworks = []*framework{&bullMQ, &bull, &sidekiq, &celery, &rq, &resque, &asynq}
@@ -75,13 +81,28 @@ type queue struct {
 	name                              string
 	paused                            bool
 	waiting, running, delayed, failed count
+	// unlisted is set if the queue's jobs are counted in other queues.
+	unlisted bool
 	// overdue counts the delayed jobs that need a worker.
 	overdue int64
+	// These are as in wire.JobQueue.
+	obstacle                        string
+	failedRecently, dueAfterTimeout int64
 	// since is the earliest known time at which a waiting job began to wait. If inexact is set, another may have waited longer.
 	since   time.Time
 	inexact bool
 	// undated has the fingerprints of waiting jobs that do not record that time.
 	undated []uint64
+}
+
+// needsWorker reports whether jobs wait that a worker could take. Only then is the obstacle read.
+func (q *queue) needsWorker() bool { return !q.paused && (positive(q.waiting) || q.overdue > 0) }
+
+// noteFailures counts the recent failures in a sorted set whose scores are their times, in this many units per second.
+func (q *queue) noteFailures(k *keys, key string, perSecond int64) {
+	if positive(q.failed) {
+		q.failedRecently = orZero(k.count("zcount", key, strconv.FormatInt(k.recently().Unix()*perSecond, 10), "+inf"))
+	}
 }
 
 // A job is what the keys tell of one waiting job. The zero value is a job that could not be read.
@@ -150,6 +171,12 @@ func unixTime(n float64, unit time.Duration) time.Time {
 		return time.UnixMilli(int64(seconds*1000 + 0.5))
 	}
 	return time.Time{}
+}
+
+// parseTime returns zero for a text that is no time, or whose time no clock shows.
+func parseTime(layout, text string) time.Time {
+	t, _ := time.Parse(layout, text)
+	return unixTime(float64(t.UnixMilli()), time.Millisecond)
 }
 
 // number returns 0 for a text that is none.

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 	"go.yaml.in/yaml/v4"
 
@@ -30,6 +31,7 @@ type rig struct {
 	tb   testing.TB
 	node *raft.Node
 	db   uint8
+	log  strings.Builder
 }
 
 func newRig(tb testing.TB) *rig { return rigOn(tb, nodetest.Start(tb, 1)[0]) }
@@ -289,12 +291,19 @@ func (r *rig) serve() func(scope, path string) (int, string) {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(r.Monitor)
 	srv, err := server.New(server.Options{Backend: r.node, Authorizer: authenticator, Registerer: registry, Gatherer: registry,
+		Logger:     hclog.New(&hclog.LoggerOptions{Output: &r.log}),
 		Extensions: []server.Extension{r.Extension()}})
 	if err != nil {
 		r.tb.Fatal(err)
 	}
 	return func(scope, path string) (int, string) {
-		request, response := httptest.NewRequestWithContext(r.tb.Context(), http.MethodGet, path, nil), httptest.NewRecorder()
+		method := http.MethodGet
+		path, body, posts := strings.Cut(path, " ")
+		if posts {
+			method = http.MethodPost
+		}
+		request, response := httptest.NewRequestWithContext(r.tb.Context(), method, path, strings.NewReader(body)), httptest.NewRecorder()
+		request.Header.Set("Content-Type", wire.MediaJSON)
 		request.Header.Set("Authorization", "Bearer "+strings.Trim(scope, "*")+padding)
 		srv.ServeHTTP(response, request)
 		return response.Code, response.Body.String()
@@ -450,7 +459,7 @@ func TestOpenAPIListsEveryRoute(t *testing.T) {
 		t.Fatal(document, err)
 	}
 	for _, route := range routes {
-		if document.Paths[route.Pattern]["get"] == nil {
+		if document.Paths[route.Pattern][strings.ToLower(route.Method)] == nil {
 			t.Errorf("openapi.yaml lacks %s", route.Pattern)
 		}
 	}

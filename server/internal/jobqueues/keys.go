@@ -7,6 +7,7 @@ import (
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/server/wire"
 )
 
 const (
@@ -25,13 +26,20 @@ type keys struct {
 	// tooMany is set when a registry of queues was not read to its end.
 	tooMany bool
 	// celeryDelayed caches readCeleryDelayed by key prefix.
-	celeryDelayed map[string]byQueue
+	celeryDelayed map[string]celeryETAs
 	// histories are those of the lists that this count has read, and lastHistories those of the one before.
 	histories, lastHistories map[string]listHistory
 }
 
+// recently is the time after which a failure is recent.
+func (k *keys) recently() time.Time { return k.now.Add(-wire.RecentFailure) }
+
+func (k *keys) onUpstream(key string) bool {
+	return k.OnUpstream != nil && k.OnUpstream(int(k.db), key)
+}
+
 func (k *keys) call(command, key string, args ...string) (kv.Value, bool) {
-	if k.OnUpstream != nil && k.OnUpstream(int(k.db), key) {
+	if k.onUpstream(key) {
 		return kv.Null, false
 	}
 	// With this Max, the engine refuses a read that would need a snapshot.

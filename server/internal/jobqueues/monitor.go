@@ -36,6 +36,8 @@ type Options struct {
 type Monitor struct {
 	search search
 	stop   context.CancelFunc
+	// stepping has an element for each step of a search for jobs that is running.
+	stepping chan struct{}
 
 	mu   sync.Mutex
 	last *queueCounts
@@ -61,14 +63,22 @@ type queueCounts struct {
 	at time.Time
 	// queues are in the order of byUrgency.
 	queues []wire.JobQueue
+	// places has the queues by their displayed names, also the unlisted ones.
+	places map[string][]place
 	// partial is set if there may be more queues.
 	partial bool
+}
+
+// A place is a queue at its site.
+type place struct {
+	site
+	name string
 }
 
 // New returns a Monitor. Close it before the node.
 func New(o Options) *Monitor {
 	ctx, stop := context.WithCancel(context.Background())
-	return &Monitor{search: search{Options: &o, ctx: ctx, sites: map[site]bool{}}, stop: stop}
+	return &Monitor{search: search{Options: &o, ctx: ctx, sites: map[site]bool{}}, stop: stop, stepping: make(chan struct{}, stepsAtOnceMax)}
 }
 
 // Close ends the work in progress.
@@ -158,7 +168,7 @@ func await(ctx context.Context, counted <-chan struct{}, impatient <-chan time.T
 // count reads the queues at all sites.
 func (m *Monitor) count(now time.Time) *queueCounts {
 	sites, complete := m.search.found()
-	c := &queueCounts{at: now, partial: !complete}
+	c := &queueCounts{at: now, partial: !complete, places: map[string][]place{}}
 	var databases [kv.Databases]keys
 	for db := range databases {
 		databases[db] = keys{Options: m.search.Options, db: uint8(db), now: now,
@@ -188,6 +198,10 @@ func (m *Monitor) count(now time.Time) *queueCounts {
 				continue
 			}
 			listed[id] = true
+			c.places[id.root] = append(c.places[id.root], place{at, q.name})
+			if q.unlisted {
+				continue
+			}
 			for _, fingerprint := range q.undated {
 				seen := sighting{at.db, fingerprint}
 				firstSeen[seen] = cmp.Or(m.firstSeen[seen], now)
@@ -213,7 +227,8 @@ func displayName(name string) string {
 
 func (q *queue) describe(id site, now time.Time) wire.JobQueue {
 	out := wire.JobQueue{Framework: id.framework.name, DB: int(id.db), Name: id.root, Paused: q.paused,
-		Waiting: q.waiting, Running: q.running, Delayed: q.delayed, Overdue: q.overdue, Failed: q.failed}
+		Waiting: q.waiting, Running: q.running, Delayed: q.delayed, Overdue: q.overdue, Failed: q.failed,
+		Obstacle: q.obstacle, FailedRecently: q.failedRecently, DueAfterTimeout: q.dueAfterTimeout}
 	switch {
 	case !q.since.IsZero():
 		out.OldestSeconds, out.OldestIsMinimum = new(float64(max(now.Sub(q.since).Milliseconds(), 0))/1000), q.inexact

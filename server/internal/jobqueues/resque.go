@@ -4,13 +4,15 @@ import (
 	"encoding/json"
 	"fmt"
 	"strings"
+	"time"
 
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/input/glob"
+	"tercet.dev/tercet/server/wire"
 )
 
 // Resque's root is its namespace. Each queue is a list of jobs in JSON. The queues share the list of failed jobs.
-var resque = framework{name: "resque", defaults: []string{"resque:"}, read: readResque,
+var resque = framework{name: "resque", defaults: []string{"resque:"}, read: readResque, sources: resqueSources,
 	rootOfKey: func(key string, kind proto.KeyType) (string, bool) {
 		root, ok := namespaceOf(key, "queues")
 		return root, ok && kind == proto.KeySet
@@ -27,15 +29,22 @@ type resqueJob struct {
 
 func (j *resqueJob) valid() bool { return j.Class != "" && j.Args != nil && j.JID == "" }
 
-// parseResqueRun returns the queue of a running or failed job.
-func parseResqueRun(text []byte) (queue string, ok bool) {
-	var run struct {
-		Queue   string
-		Payload resqueJob
-	}
-	ok = json.Unmarshal(text, &run) == nil && run.Payload.valid()
-	return run.Queue, ok
+// A resqueRun is a running or failed job.
+type resqueRun struct {
+	Queue, Exception, Error string
+	Payload                 resqueJob
+	Backtrace               []string
+	RunAt                   string `json:"run_at"`
+	FailedAt                string `json:"failed_at"`
 }
+
+func parseResqueRun(text []byte) (run resqueRun, ok bool) {
+	ok = json.Unmarshal(text, &run) == nil && run.Payload.valid()
+	return run, ok
+}
+
+// failedAt is zero if the time has the name of another zone than UTC, which does not tell its offset.
+func (run *resqueRun) failedAt() time.Time { return parseTime("2006/01/02 15:04:05 UTC", run.FailedAt) }
 
 func readResque(k *keys, root string) (queues []queue) {
 	names, _ := k.members(root + "queues")
@@ -43,11 +52,14 @@ func readResque(k *keys, root string) (queues []queue) {
 		return nil
 	}
 	workers := readResqueWorkers(k, root)
-	failed := byQueue{}
+	failed, recent := byQueue{}, byQueue{}
 	complete := k.eachInList(root+"failed", func(element []byte) bool {
-		name, ok := parseResqueRun(element)
+		run, ok := parseResqueRun(element)
 		if ok {
-			failed[name]++
+			failed[run.Queue]++
+		}
+		if run.failedAt().After(k.recently()) {
+			recent[run.Queue]++
 		}
 		return ok
 	})
@@ -63,6 +75,10 @@ func readResque(k *keys, root string) (queues []queue) {
 		q := queue{name: key, paused: strings.EqualFold(strings.TrimSpace(pause), "true"),
 			waiting: k.count("llen", key), running: workers.running.of(name),
 			failed: sum(failed.of(name), k.count("llen", root+name+"_failed"))}
+		q.failedRecently = recent[name]
+		if q.needsWorker() && workers.running != nil && !workers.serve(name) {
+			q.obstacle = wire.NoWorker
+		}
 		if !scheduled {
 			q.delayed = new(int64(0))
 		}
@@ -97,8 +113,8 @@ func readResqueWorkers(k *keys, root string) resqueWorkers {
 	for _, id := range ids {
 		w.started = w.started || k.is("exists", root+"worker:"+id+":started")
 		work, _ := k.text("get", root+"worker:"+id)
-		if name, ok := parseResqueRun([]byte(work)); ok {
-			w.running[name]++
+		if run, ok := parseResqueRun([]byte(work)); ok {
+			w.running[run.Queue]++
 		}
 		if parts := strings.SplitN(id, ":", 3); len(parts) == 3 { // host, process and queues
 			n, _ := k.text("get", root+"stat:processed:"+id)
@@ -111,6 +127,15 @@ func readResqueWorkers(k *keys, root string) resqueWorkers {
 		w.running = nil
 	}
 	return w
+}
+
+func (w *resqueWorkers) serve(queue string) bool {
+	for pattern := range w.processed {
+		if glob.Match(pattern, queue) {
+			return true
+		}
+	}
+	return false
 }
 
 // progress returns a number that changes whenever a worker of the queue finishes a job.

@@ -1,6 +1,7 @@
 package jobqueues
 
 import (
+	"context"
 	_ "embed" // for the OpenAPI document
 	"net/http"
 	"slices"
@@ -18,8 +19,12 @@ import (
 //go:embed openapi.yaml
 var openAPI []byte
 
-// ListPath is the route that lists the queues.
-const ListPath = "/v1/job-queues"
+// The routes that list the queues, list the jobs of one, and retry them.
+const (
+	ListPath  = "/v1/job-queues"
+	JobsPath  = ListPath + "/jobs"
+	RetryPath = ListPath + "/retry"
+)
 
 const (
 	// namesMax bounds the queues that one request names, and patternBytesMax its pattern.
@@ -34,6 +39,8 @@ func (m *Monitor) Extension() server.Extension {
 	return server.Extension{OpenAPI: openAPI, Routes: []server.Route{
 		{Method: http.MethodGet, Pattern: ListPath, Access: operator, Needs: need.Read, Handle: m.serveList},
 		{Method: http.MethodGet, Pattern: ListPath + "/metrics", Access: operator, Needs: need.Stale, Handle: m.serveMetrics},
+		{Method: http.MethodGet, Pattern: JobsPath, Access: server.Admin, Needs: need.Read, Handle: m.serveJobs},
+		{Method: http.MethodPost, Pattern: RetryPath, Access: server.Admin, Needs: need.Leader, Handle: m.serveRetry},
 	}}
 }
 
@@ -51,9 +58,9 @@ func selectionOf(c *server.Call) (selection, error) {
 	s := selection{names: query["queue"], pattern: query.Get("match")}
 	s.hidesNames = !admin && len(s.names) == 0
 	for _, text := range query["db"] {
-		db, err := strconv.Atoi(text)
-		if err != nil || db < 0 || db >= kv.Databases {
-			return s, errs.New(errs.BadRequest, "db must be a number from 0 to %d", kv.Databases-1)
+		db, err := parseDB(text)
+		if err != nil {
+			return s, err
 		}
 		if !slices.Contains(s.dbs, db) {
 			s.dbs = append(s.dbs, db)
@@ -68,6 +75,23 @@ func selectionOf(c *server.Call) (selection, error) {
 		return s, namesNeedAdmin()
 	}
 	return s, nil
+}
+
+func parseDB(text string) (int, error) {
+	db, err := strconv.Atoi(text)
+	if err != nil || db < 0 || db >= kv.Databases {
+		return 0, errs.New(errs.BadRequest, "db must be a number from 0 to %d", kv.Databases-1)
+	}
+	return db, nil
+}
+
+// catchUp returns once this node has applied all acknowledged writes.
+func (m *Monitor) catchUp(ctx context.Context) error {
+	if err := m.search.Node.Ready(); err != nil {
+		return err
+	}
+	_, err := query.Read(ctx, m.search.Node, query.DBSize{})
+	return err
 }
 
 func namesNeedAdmin() error {
@@ -96,13 +120,9 @@ func (m *Monitor) serveList(c *server.Call) (int, any, error) {
 			return 0, nil, errs.New(errs.BadRequest, "limit must be a whole number that is not negative")
 		}
 	}
-	notReady := m.search.Node.Ready()
-	if c.Query().Get("stale") != "true" {
-		if notReady != nil {
-			return 0, nil, notReady
-		}
-		// A follower answers this once it has applied all acknowledged writes.
-		if _, err := query.Read(c.Context(), m.search.Node, query.DBSize{}); err != nil {
+	stale := c.Query().Get("stale") == "true"
+	if !stale {
+		if err := m.catchUp(c.Context()); err != nil {
 			return 0, nil, err
 		}
 	}
@@ -111,7 +131,7 @@ func (m *Monitor) serveList(c *server.Call) (int, any, error) {
 		return 0, nil, err
 	}
 	queues := s.of(counts)
-	out := wire.JobQueues{CountedAt: counts.at.UTC(), Stale: notReady != nil, Partial: counts.partial, NamesHidden: s.hidesNames,
+	out := wire.JobQueues{CountedAt: counts.at.UTC(), Stale: stale && m.search.Node.Ready() != nil, Partial: counts.partial, NamesHidden: s.hidesNames,
 		Total: len(queues), Queues: append([]wire.JobQueue{}, queues[:min(len(queues), limit)]...)}
 	for _, q := range queues {
 		t := &out.Totals

@@ -1,15 +1,17 @@
 package jobqueues
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/server/wire"
 )
 
 // RQ's root is its RQ_KEY_PREFIX. A queue is a list of job IDs, with a sorted set, or registry, for each other state.
-var rq = framework{name: "rq", defaults: []string{"rq"}, read: readRQ,
+var rq = framework{name: "rq", defaults: []string{"rq"}, read: readRQ, sources: rqSources,
 	rootOfKey: func(key string, kind proto.KeyType) (string, bool) {
 		root, ok := strings.CutSuffix(key, ":queues")
 		return root, ok && kind == proto.KeySet
@@ -43,10 +45,34 @@ func readRQ(k *keys, root string) (queues []queue) {
 			if q.failed != nil { // a job that is kept for ever has the score -1
 				q.failed = sum(q.failed, k.count("zcount", root+":failed:"+name, "-inf", "(0"))
 			}
+			q.failedRecently = recentRQFailures(k, root, name)
+			if q.needsWorker() && !hasRQWorker(k, root, name) {
+				q.obstacle = wire.NoWorker
+			}
 		} else if q.since.IsZero() {
 			continue
 		}
 		queues = append(queues, q)
 	}
 	return queues
+}
+
+// recentRQFailures assumes that all failed jobs are kept for as long as the one that expires last.
+func recentRQFailures(k *keys, root, name string) int64 {
+	registry := root + ":failed:" + name
+	last := k.texts("zrange", registry, "-1", "-1", "withscores")
+	if len(last) < 2 || number(last[1]) < 0 {
+		return 0
+	}
+	failedAt := parseTime(time.RFC3339Nano, k.fields(root+":job:"+last[0], "ended_at")[0])
+	if !failedAt.After(k.recently()) {
+		return 0
+	}
+	return orZero(k.count("zcount", registry, strconv.FormatInt(int64(number(last[1])-failedAt.Sub(k.recently()).Seconds()), 10), "+inf"))
+}
+
+// hasRQWorker looks for a worker's key, which expires without its heartbeat.
+func hasRQWorker(k *keys, root, name string) bool {
+	workers, complete := k.members(root + ":workers:" + name)
+	return !complete || slices.ContainsFunc(workers, func(key string) bool { return k.is("exists", key) })
 }

@@ -8,10 +8,11 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/server/wire"
 )
 
 // Sidekiq's root is its namespace. Each queue is a list of jobs in JSON. The queues share the sets of scheduled, retried and dead jobs.
-var sidekiq = framework{name: "sidekiq", defaults: []string{""}, read: readSidekiq,
+var sidekiq = framework{name: "sidekiq", defaults: []string{""}, read: readSidekiq, sources: sidekiqSources, retrier: sidekiqRetrier,
 	rootOfKey: func(key string, kind proto.KeyType) (string, bool) {
 		if kind == proto.KeySortedSet { // a job that is only scheduled does not register its queue
 			return namespaceOf(key, "schedule")
@@ -26,7 +27,12 @@ type sidekiqJob struct {
 	JID        string  `json:"jid"`
 	Queue      string  `json:"queue"`
 	EnqueuedAt float64 `json:"enqueued_at"`
+	// FailedAt is the time of the first failure, and RetriedAt that of the last, if there were several.
+	FailedAt  float64 `json:"failed_at"`
+	RetriedAt float64 `json:"retried_at"`
 }
+
+func (j *sidekiqJob) failedAt() time.Time { return sidekiqTime(cmp.Or(j.RetriedAt, j.FailedAt)) }
 
 // parseSidekiqJob needs a job ID, which tells Sidekiq from Resque.
 func parseSidekiqJob(text []byte) (j sidekiqJob, ok bool) {
@@ -34,9 +40,16 @@ func parseSidekiqJob(text []byte) (j sidekiqJob, ok bool) {
 	return j, ok
 }
 
+// sidekiqTime converts a time of Sidekiq 8, which counts in milliseconds, or of an earlier version, which counts in seconds.
+func sidekiqTime(n float64) time.Time {
+	return cmp.Or(unixTime(n, time.Millisecond), unixTime(n, time.Second))
+}
+
 func readSidekiq(k *keys, root string) (queues []queue) {
 	running, hasProcess := readSidekiqWork(k, root)
-	delayed, failed := readSidekiqSets(k, root+"schedule", root+"retry"), readSidekiqSets(k, root+"dead")
+	delayed, _ := readSidekiqSets(k, root+"schedule", root+"retry")
+	failed, failedRecently := readSidekiqSets(k, root+"dead")
+	processes, knowsProcesses := readSidekiqProcesses(k, root)
 	recognised := hasProcess || len(delayed)+len(failed) > 0
 
 	// A set that is too large to be divided among the queues is shown as a queue of its own.
@@ -63,9 +76,17 @@ func readSidekiq(k *keys, root string) (queues []queue) {
 		}
 	}
 	if failed == nil {
-		queues = append(queues, queue{name: root + "dead", waiting: none, failed: undivided(root + "dead")})
+		q := queue{name: root + "dead", waiting: none, failed: undivided(root + "dead")}
+		q.noteFailures(k, q.name, 1)
+		queues = append(queues, q)
 	}
 	queues = slices.DeleteFunc(queues, func(q queue) bool { return q.delayed == nil && q.failed == nil })
+	// A set keeps its name when it shrinks, as it does during a retry.
+	for _, set := range []string{root + "schedule", root + "retry", root + "dead"} {
+		if !slices.ContainsFunc(queues, func(q queue) bool { return q.name == set }) {
+			queues = append(queues, queue{name: set, unlisted: true})
+		}
+	}
 
 	registered, _ := k.members(root + "queues")
 	names = append(names, registered...)
@@ -79,14 +100,18 @@ func readSidekiq(k *keys, root string) (queues []queue) {
 			waiting: k.count("llen", key), running: running.of(name), delayed: delayed.of(name), failed: failed.of(name)}
 		q.noteOverdue(overdue[0][name])
 		q.noteOverdue(overdue[1][name])
+		q.failedRecently = failedRecently[name]
+		mayServe := func(p sidekiqProcess) bool { return p.Queues == nil || slices.Contains(p.Queues, name) }
+		if q.needsWorker() && knowsProcesses && !slices.ContainsFunc(processes, mayServe) {
+			q.obstacle = wire.NoWorker
+		}
 		q.noteList(k, key, q.waiting, right, func(element string) job {
 			j, ok := parseSidekiqJob([]byte(element))
 			if !ok {
 				return job{}
 			}
 			recognised = true
-			// Sidekiq 8 counts in milliseconds, and earlier versions in seconds.
-			if since := cmp.Or(unixTime(j.EnqueuedAt, time.Millisecond), unixTime(j.EnqueuedAt, time.Second)); !since.IsZero() {
+			if since := sidekiqTime(j.EnqueuedAt); !since.IsZero() {
 				return job{since: since}
 			}
 			return undatedJob(key + element)
@@ -99,18 +124,21 @@ func readSidekiq(k *keys, root string) (queues []queue) {
 	return queues
 }
 
-func readSidekiqSets(k *keys, sets ...string) byQueue {
-	jobs := byQueue{}
+func readSidekiqSets(k *keys, sets ...string) (jobs, failedRecently byQueue) {
+	jobs, failedRecently = byQueue{}, byQueue{}
 	for _, set := range sets {
 		if !k.eachInSortedSet(set, func(member []byte) bool {
 			j, ok := parseSidekiqJob(member)
 			jobs[j.Queue]++
+			if j.failedAt().After(k.recently()) {
+				failedRecently[j.Queue]++
+			}
 			return ok
 		}) {
-			return nil
+			return nil, nil
 		}
 	}
-	return jobs
+	return jobs, failedRecently
 }
 
 // readSidekiqOverdue divides the first overdue jobs of a set among their queues, and returns how many those are.
@@ -145,11 +173,35 @@ func readSidekiqWork(k *keys, root string) (jobs byQueue, hasProcess bool) {
 	}
 	for _, process := range processes {
 		hasProcess = hasProcess || !slices.Contains(k.fields(root+process, "beat", "busy"), "")
-		// The second name is that of Sidekiq 6.4 and earlier.
-		ok = ok && k.eachInHash(root+process+":work", visit) && k.eachInHash(root+process+":workers", visit)
+		for _, key := range sidekiqWorkKeys(root + process) {
+			ok = ok && k.eachInHash(key, visit)
+		}
 	}
 	if !ok {
 		return nil, hasProcess
 	}
 	return jobs, hasProcess
+}
+
+// sidekiqWorkKeys returns the hashes that can have a process's running jobs. The second is that of Sidekiq 6.4 and earlier.
+func sidekiqWorkKeys(process string) []string {
+	return []string{process + ":work", process + ":workers"}
+}
+
+type sidekiqProcess struct {
+	// Version is set from Sidekiq 7 on.
+	Version string
+	Queues  []string
+}
+
+// readSidekiqProcesses returns the processes whose last heartbeat is at most a minute old, and whether those are all.
+func readSidekiqProcesses(k *keys, root string) (processes []sidekiqProcess, complete bool) {
+	names, complete := k.members(root + "processes")
+	for _, name := range names {
+		var p sidekiqProcess
+		if json.Unmarshal([]byte(k.fields(root+name, "info")[0]), &p) == nil {
+			processes = append(processes, p)
+		}
+	}
+	return processes, complete
 }
