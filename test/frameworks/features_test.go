@@ -96,12 +96,11 @@ func TestHueyLock(t *testing.T) {
 	output(t, nil, append(pypi(t, "python/huey_lock.py"), url(leader, 0), url(follower, 0))...)
 }
 
-// TestExample runs examples/bullmq with the driver's packages, which have the same versions.
-func TestExample(t *testing.T) {
-	t.Parallel()
+// copyExample returns a copy of examples/bullmq with the driver's packages, which have the same versions.
+func copyExample(t *testing.T) string {
 	harness.InstallPackages(t, "bullmq")
 	dir := t.TempDir()
-	for _, name := range []string{"index.js", "package.json"} {
+	for _, name := range []string{"index.js", "failing.js", "package.json"} {
 		text, _ := os.ReadFile(filepath.Join("../../examples/bullmq", name))
 		os.WriteFile(filepath.Join(dir, name), text, 0o600)
 	}
@@ -109,6 +108,12 @@ func TestExample(t *testing.T) {
 	if err := os.Symlink(modules, filepath.Join(dir, "node_modules")); err != nil {
 		t.Fatal(err)
 	}
+	return dir
+}
+
+func TestExample(t *testing.T) {
+	t.Parallel()
+	dir := copyExample(t)
 	_, follower := addresses(t)
 	got := output(t, []string{"VALKEY_URL=" + url(follower, 0)}, "node", filepath.Join(dir, "index.js"))
 	readme, _ := os.ReadFile("../../examples/bullmq/README.md")

@@ -25,6 +25,17 @@ type ownCounts struct {
 	Since float64
 }
 
+var doctorOnJobs = map[string][]string{
+	"BullMQ": {
+		`warn +jobs +bullmq queue "bull:mail" has a job that has waited for (at least )?2h.*waiting: 802, running: 1\)\n`,
+		`warn +jobs +bullmq queue "bull:mail" has a growing number of failed jobs: 2 more`,
+		`warn +jobs +bullmq queue "bull:stack" .*; it has no worker`,
+		`warn +jobs +bullmq queue "bull:limited" .*; it has a rate limit`,
+		`ok +jobs +bullmq queue "{app}:jobs:paused" .*; it is paused`,
+	},
+	"Celery": {`ok +jobs +celery queue "timed" in database 4 has tasks that are due in more than an hour: 1;`},
+}
+
 // TestJobQueuesMatchTheFrameworksOwnCounts gives each framework a database, and asks a follower. The programs also use Bull Board and
 // Sidekiq's web pages.
 func TestJobQueuesMatchTheFrameworksOwnCounts(t *testing.T) {
@@ -58,11 +69,13 @@ func TestJobQueuesMatchTheFrameworksOwnCounts(t *testing.T) {
 				}
 				return compareJobQueues(got, c.framework, db, want)
 			})
-			if c.name == "BullMQ" {
+			compareJobs(t, followers[0], c.framework, db, want)
+			if findings := doctorOnJobs[c.name]; findings != nil {
 				report := doctor(t, followers[1])
-				stuck := regexp.MustCompile(`warn +jobs +bullmq queue "bull:mail" has a job that has waited for (at least )?2h.*waiting: 802, running: 1`)
-				if !stuck.MatchString(report) || strings.Contains(report, `queue "{app}:jobs:paused"`) {
-					t.Error(report)
+				for _, finding := range findings {
+					if !regexp.MustCompile(finding).MatchString(report) {
+						t.Errorf("no %s in\n%s", finding, report)
+					}
 				}
 			}
 		})
@@ -108,6 +121,20 @@ func compareJobQueues(all wire.JobQueues, framework string, db int, want map[str
 		found++
 		own := want[got.Name]
 		own.Framework, own.DB, own.OldestSeconds, own.OldestIsMinimum = framework, db, got.OldestSeconds, got.OldestIsMinimum
+		own.DueAfterTimeout = got.DueAfterTimeout
+		if own.Failed != nil { // all have just failed, but RQ keeps one for ever, which has no time
+			own.FailedRecently = *own.Failed
+			if framework == "rq" {
+				own.FailedRecently = min(*own.Failed, 1)
+			}
+		}
+		// Only the queue busy has a worker. BullMQ is left to doctor's report.
+		switch {
+		case framework != "sidekiq" && framework != "rq":
+			own.Obstacle = got.Obstacle
+		case own.Waiting != nil && *own.Waiting > 0 && !own.Paused && !strings.HasSuffix(got.Name, ":busy"):
+			own.Obstacle = wire.NoWorker
+		}
 		text, _ := json.Marshal(got)
 		if !reflect.DeepEqual(got, own.JobQueue) || got.OldestSeconds == nil {
 			return fmt.Errorf("got %s", text)

@@ -13,7 +13,7 @@ import (
 var exemptions = map[string]string{
 	"changes nothing in a cluster": "backup list, backup verify, cell list, cluster authority show, cluster status, " +
 		"cluster token list, completion, context delete, context list, context set, context unset, context use, debug, doctor, " +
-		"group keys, group list, group show, jobs, key list, key show, message list, message show, parked list, peek, region status, schedule list, " +
+		"group keys, group list, group show, job list, job show, jobs, key list, key show, message list, message show, parked list, peek, region status, schedule list, " +
 		"schedule show, subscription drain, subscription list, subscription show, tail, token list, topic list, topic show, " +
 		"user list, user show, version, wal dump, wal verify, backup prune, init, POST /v1/plan",
 	"starts nodes of its own": "server, dev, bench disk, bench durability, " +
@@ -30,7 +30,7 @@ var exemptions = map[string]string{
 		"cluster authority rotate, cluster token create, cluster token revoke, cluster init, cluster finish, cluster renew, cluster change, cluster restore, setup",
 	"the model has a fixed number of zones": "DELETE /v1/cluster/members/{id}, PUT /v1/cluster/zones, cluster remove, cluster zones",
 	"the model has no operations on one job": "POST G/messages/{messageId}/retry, POST G/messages/{messageId}/cancel, POST G/cancel, " +
-		"message retry",
+		"message retry, POST /v1/job-queues/retry, job retry",
 	"the model has only schedules that always run": "DELETE /v1/schedules/{name}, POST /v1/schedules/{name}/pause, " +
 		"POST /v1/schedules/{name}/resume, POST /v1/schedules/{name}/run, schedule delete, schedule pause, schedule resume, schedule run",
 	"the model has no Valkey users, rotations or residency": "PUT /v1/acl/users/{name}, DELETE /v1/acl/users/{name}, user set, " +

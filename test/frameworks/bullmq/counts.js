@@ -19,8 +19,8 @@ const aged = (hours, options) => ({ timestamp: start - hours * hour, ...options 
 
 async function fillBullMQ() {
   const open = (name, prefix = "bull") => new Queue(name, { connection, prefix });
-  const [mail, paused, ranked, stack, late, retried, flow] = [open("mail"), open("paused", "{app}:jobs"), ...["ranked", "stack", "late", "retried", "flow"].map((name) => open(name))];
-  const take = (queue) => new Worker(queue.name, null, { connection, lockDuration: hour }).getNextJob("token", { block: false });
+  const [mail, paused, ranked, stack, late, retried, flow, limited] = [open("mail"), open("paused", "{app}:jobs"), ...["ranked", "stack", "late", "retried", "flow", "limited"].map((name) => open(name))];
+  const take = (queue, limiter) => new Worker(queue.name, null, { connection, lockDuration: hour, limiter }).getNextJob("token", { block: false });
   const run = async (queue, options) => (await queue.add("job", {}, options), take(queue));
 
   await (await run(mail)).moveToCompleted(null, "token", false);
@@ -46,8 +46,10 @@ async function fillBullMQ() {
   await failed.retry();
   await new FlowProducer({ connection }).add({ name: "parent", queueName: "flow", opts: aged(9), children: [{ name: "child", queueName: "flow" }] });
   await (await take(flow)).moveToCompleted(null, "token", false);
+  await limited.addBulk([1, 2].map(() => ({ name: "job", opts: aged(1) })));
+  await take(limited, { max: 1, duration: hour });
 
-  const rows = [[mail, 2], [paused, 3], [ranked, 4], [stack, 5], [late, 1], [retried], [flow]];
+  const rows = [[mail, 2], [paused, 3], [ranked, 4], [stack, 5], [late, 1], [retried], [flow], [limited, 1]];
   return Promise.all(rows.map(async ([queue, hours]) => {
     const { waiting, prioritized, active, delayed, failed } = await queue.getJobCounts();
     return { adapter: new BullMQAdapter(queue), name: queue.qualifiedName, paused: await queue.isPaused(), waiting: waiting + prioritized, running: active, delayed, failed, hours };

@@ -16,7 +16,7 @@ app.conf.task_queues = [Queue("celery"), Queue("timed"), Queue("feeds", Exchange
 
 
 @app.task(name="job")
-def job():
+def job(*args: object, **kwargs: object) -> None:
     pass
 
 
@@ -25,10 +25,11 @@ if sys.argv[2:] == ["work"]:
 
 for priority in [*range(10), None, 9, 200]:
     job.apply_async(priority=priority)
-job.apply_async(queue="images", priority=5)
+job.apply_async(["Müller"], {"n": 1}, queue="images", priority=5)
+job.apply_async(["pickled"], serializer="pickle")
 job.apply_async(queue="feeds", routing_key="feed.eu")
-for _ in range(3):
-    job.apply_async(queue="timed", countdown=1800)
+for countdown in (1800, 1800, 7200):
+    job.apply_async(queue="timed", countdown=countdown)
 worker = subprocess.Popen([sys.executable, "-B", *sys.argv, "work"])
 scheduled = []
 while len(scheduled) < 3:

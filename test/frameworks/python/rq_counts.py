@@ -25,6 +25,7 @@ for at_front in (False, False, False, True):
     time.sleep(0.5)
 for queue in (mail, later, later):
     queue.enqueue_in(timedelta(hours=1), "math.sqrt", 1)
+Queue("later", connection=connection, serializer="json").enqueue_in(timedelta(hours=1), "math.sqrt", "Müller")
 worker = subprocess.Popen([sys.executable, "-B", sys.argv[0], "work"])
 while running.get_status() != "started":
     time.sleep(0.1)

@@ -20,7 +20,7 @@ func Commands(shared *cli.App, offline ...*cobra.Command) []*cobra.Command {
 	a := &app{shared}
 	commands := []*cobra.Command{
 		a.sendCommand(), a.receiveCommand(), a.ackCommand(), a.releaseCommand(), a.extendCommand(), a.peekCommand(), a.tailCommand(),
-		a.topicCommand(), a.groupCommand(), a.keyCommand(), a.messageCommand(), a.parkedCommand(), a.subscriptionCommand(), a.scheduleCommand(), a.applyCommand(),
+		a.topicCommand(), a.groupCommand(), a.keyCommand(), a.messageCommand(), a.jobCommand(), a.parkedCommand(), a.subscriptionCommand(), a.scheduleCommand(), a.applyCommand(),
 		a.clusterCommand(offline), a.cellCommand(), a.regionCommand(), a.tokenCommand(), a.userCommand(), a.doctorCommand(), a.jobsCommand(), a.debugCommand(),
 		a.contextCommand(), a.previewCommand(),
 	}

@@ -25,7 +25,7 @@ the common prefix of its keys, such as bull:mail, queue:default or celery.
 
 Listing the names needs the admin scope. With the monitor scope, give them as arguments.
 The exit code is 3 if one of those has no keys, or does not match --match.
-See docs/monitoring.md.`, `
+tercet job finds and retries the jobs of a queue. See docs/monitoring.md.`, `
 			tercet jobs
 			tercet jobs bull:mail queue:default
 			tercet jobs --match 'bull:*' -o json | jq .totals.waiting`, cobra.ArbitraryArgs,
@@ -56,7 +56,7 @@ See docs/monitoring.md.`, `
 			if err != nil || len(missing) == 0 {
 				return err
 			}
-			return cli.WithExit(cli.ExitNotFound, fmt.Errorf("no job queue is named %q; this command only lists queues", missing))
+			return cli.WithExit(cli.ExitNotFound, fmt.Errorf("no job queue is named %q; for the jobs of a queue, see `tercet job`", missing))
 		})
 	cmd.GroupID = cli.GroupDiagnose
 	return cmd

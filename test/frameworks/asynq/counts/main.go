@@ -25,7 +25,7 @@ func main() {
 	client, inspector := asynq.NewClient(valkey), asynq.NewInspector(valkey)
 	add := func(n int, queue, outcome string, options ...asynq.Option) {
 		for range n {
-			must(client.Enqueue(asynq.NewTask(outcome, nil), append(options, asynq.Queue(queue))...))
+			must(client.Enqueue(asynq.NewTask(outcome, []byte(`{"n":1}`)), append(options, asynq.Queue(queue))...))
 		}
 	}
 	add(3, "busy", "fail", asynq.MaxRetry(0))
