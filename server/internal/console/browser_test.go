@@ -55,6 +55,14 @@ func TestBrowserJob(t *testing.T) {
 	run("job.test.js", fmt.Sprintf(`{"nodes":[{"id":"n1","http":%q,"valkey":%q}]}`, n.URL(), n.Valkey))
 }
 
+// TestBrowserQueueJobs runs browser/queuejobs.test.js against one node.
+func TestBrowserQueueJobs(t *testing.T) {
+	testenv.Integration(t)
+	run := browser(t)
+	n := harness.Start(t, harness.Options{Nodes: 1}).Nodes[0]
+	run("queuejobs.test.js", fmt.Sprintf(`{"nodes":[{"id":"n1","http":%q,"valkey":%q}]}`, n.URL(), n.Valkey))
+}
+
 // TestBrowserKey runs browser/key.test.js against one node.
 func TestBrowserKey(t *testing.T) {
 	testenv.Integration(t)

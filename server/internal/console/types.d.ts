@@ -499,6 +499,49 @@ interface JobQueue {
   overdue?: number;
 }
 
+interface JobRefusal {
+  reason: string;
+  command: string;
+}
+
+interface FrameworkJob {
+  id: string;
+  state: string;
+  name?: string;
+  arguments?: string;
+  attempts?: number;
+  createdAt?: string;
+  dueAt?: string;
+  startedAt?: string;
+  failedAt?: string;
+  error?: string;
+  stack?: string;
+  truncated?: boolean;
+  refusal?: JobRefusal;
+}
+
+interface JobPage {
+  jobs?: FrameworkJob[];
+  examined: number;
+  unreadable?: number;
+  matched: number;
+  retried?: number;
+  refused?: number;
+  refusal?: JobRefusal;
+  total: number;
+  first?: string;
+  next?: string;
+  note?: string;
+}
+
+/** The sum of a search's steps so far. */
+interface JobSearch extends Required<Pick<JobPage, "jobs" | "examined" | "unreadable" | "matched" | "retried" | "refused" | "total">> {
+  running: boolean;
+  start?: JobPage;
+  refusal?: JobRefusal;
+  next?: string;
+}
+
 interface JobQueues {
   partial?: boolean;
   namesHidden?: boolean;

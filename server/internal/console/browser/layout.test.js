@@ -21,7 +21,9 @@ before(async () => {
   await api("PATCH", `/v1/${groupPath}/key?key=${key}`, { rate: "1000/h", concurrency: 1 });
   await api("PUT", `/v1/schedules/${long("report_")}`, { topic, cron: "0 9 * * MON", timezone: "America/Argentina/Buenos_Aires" });
   socket = await valkey(["SET", long("session:"), long("value")], ["HSET", `bull:${queue}:meta`, "opts.maxLenEvents", "10000"],
-    ["SET", `bull:${queue}:id`, "1"], ["ZADD", `bull:${queue}:failed`, "1", "1"]);
+    ["SET", `bull:${queue}:id`, "1"], ["ZADD", `bull:${queue}:failed`, "1", key],
+    ["HSET", `bull:${queue}:${key}`, "name", group, "data", JSON.stringify({ [key]: topic }), "timestamp", String(Date.now()), "finishedOn", String(Date.now()),
+      "failedReason", error, "stacktrace", JSON.stringify([error])]);
   endpoint = createServer((_, response) => response.writeHead(503).end(error)).listen(0, "127.0.0.1");
   await once(endpoint, "listening");
   const url = `http://127.0.0.1:${endpoint.address().port}/${long("hooks/")}`;
@@ -55,6 +57,8 @@ const pages = {
   schedules: ["schedules", "report_"],
   schedule: [`schedules/${long("report_")}`, "Buenos_Aires"],
   jobs: ["jobs", queue],
+  "queue-jobs": [`jobs/list?queue=bull:${queue}`, "UnbrokenError"],
+  "queue-job": [`jobs/job?queue=bull:${queue}&id=${key}`, "UnbrokenError"],
   cluster: ["cluster", "n1"],
   valkey: ["valkey", "session:"],
 };

@@ -13,6 +13,7 @@ import { loginForm, logOut } from "./login.js";
 import { findMessagePage, messagePage } from "./message.js";
 import { chooseTopicPage, messagesPage } from "./messages.js";
 import { healthNotice, overviewPage } from "./overview.js";
+import { queueJobPage, queueJobsPage } from "./queuejobs.js";
 import { schedulePage, schedulesPage } from "./schedules.js";
 import { subscriptionsPage } from "./subscriptions.js";
 import { groupPage, topicPage, topicsPage } from "./topics.js";
@@ -53,6 +54,8 @@ const routes = [
   { pattern: "schedules", section: "schedules", page: schedulesPage },
   { pattern: "schedules/*", section: "schedules", page: schedulePage },
   { pattern: "jobs", section: "jobs", page: jobsPage },
+  { pattern: "jobs/list", section: "jobs", page: queueJobsPage, once: true },
+  { pattern: "jobs/job", section: "jobs", page: queueJobPage, once: true },
   { pattern: "cells", section: "cells", page: cellsPage },
   { pattern: "cluster", section: "cluster", page: clusterPage, pollMs: 500 },
   { pattern: "valkey", section: "valkey", page: valkeyPage },

@@ -2,8 +2,9 @@
 
 import { read } from "./api.js";
 import { h } from "./dom.js";
-import { figure } from "./figures.js";
+import { figure, nameLink } from "./figures.js";
 import { count, duration, plural, sentence } from "./format.js";
+import { queueLink } from "./location.js";
 import { badge, card, empty, footer, globOf, heading, muted, notice, pageSize, search, table, tiles } from "./ui.js";
 
 /** @type {Record<string, string>} */
@@ -15,8 +16,16 @@ const overviewPatienceMs = 3000;
 
 const unknown = () => h("span", { class: "muted", title: "The keys do not tell" }, "?");
 
-/** @param {number | undefined} n */
-const jobs = (n) => (n === undefined ? unknown() : figure(n));
+/**
+ * A queue has a name only for an admin, who may also see its jobs.
+ * @param {JobQueue} q
+ * @param {"waiting" | "running" | "delayed" | "failed"} state
+ */
+function jobs(q, state) {
+  const n = q[state];
+  if (n === undefined) return unknown();
+  return n === 0 ? figure(n) : h(q.name ? "a" : "span", { class: state === "failed" && "bad", href: q.name && queueLink(q.name, q.db, state) }, count(n));
+}
 
 /** @param {JobQueue} q */
 function oldest({ oldestSeconds, oldestIsMinimum, waiting, overdue }) {
@@ -26,13 +35,13 @@ function oldest({ oldestSeconds, oldestIsMinimum, waiting, overdue }) {
 
 /** @type {Column<JobQueue>[]} */
 const columns = [
-  { title: "Queue", class: "subject", cell: ({ name }) => (name ? h("span", { class: "name", title: name }, name) : muted("hidden")) },
+  { title: "Queue", class: "subject", cell: ({ name, db }) => (name ? nameLink(name, queueLink(name, db)) : muted("hidden")) },
   { title: "Framework", cell: (q) => [frameworks[q.framework] ?? q.framework, " ", q.paused && badge("muted", "Paused")] },
   { title: "Database", class: "num wide", cell: (q) => String(q.db) },
-  { title: "Waiting", class: "num", cell: (q) => jobs(q.waiting) },
-  { title: "Running", class: "num wide", cell: (q) => jobs(q.running) },
-  { title: "Delayed", class: "num wide", cell: (q) => jobs(q.delayed) },
-  { title: "Failed", class: "num", cell: (q) => (q.failed ? h("span", { class: "bad" }, count(q.failed)) : jobs(q.failed)) },
+  { title: "Waiting", class: "num", cell: (q) => jobs(q, "waiting") },
+  { title: "Running", class: "num wide", cell: (q) => jobs(q, "running") },
+  { title: "Delayed", class: "num wide", cell: (q) => jobs(q, "delayed") },
+  { title: "Failed", class: "num", cell: (q) => jobs(q, "failed") },
   { title: "Oldest", class: "num wide", cell: oldest },
 ];
 

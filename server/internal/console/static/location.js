@@ -34,6 +34,14 @@ export function go(link) {
 export const messageLink = (topicPath, id) => `#/topics/${topicPath}/messages/${encodeURIComponent(id)}`;
 
 /**
+ * The link to the jobs of a framework's queue.
+ * @param {string} queue
+ * @param {number} db
+ * @param {string} [state]
+ */
+export const queueLink = (queue, db, state) => `#/jobs/list?${new URLSearchParams({ queue, db: String(db), ...(state && { state }) })}`;
+
+/**
  * @param {Row} row
  * @returns {[string, string][]}
  */
