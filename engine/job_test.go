@@ -219,6 +219,61 @@ func TestFirstErrorIsKept(t *testing.T) {
 	}
 }
 
+func TestTimelineKeepsActionsAndErrors(t *testing.T) {
+	for _, c := range []struct {
+		level       uint32
+		steps, want string
+	}{
+		{feature.Level11, "cancel", "cancelled 0 / ended"},
+		{feature.Level11, "a cancel", "cancelled 1 /a ended"},
+		{feature.Level11, "a b cancel", "cancelled 2 a/b ended"},
+		{feature.Level11, "a cancel retry", "ready 0 /"},
+		{feature.Level11, "a b drop", "lost 2 a/b ended"},
+		{feature.Level11, "a lapse redrive", "ready 2 a/the lease ran out redriven"},
+		{feature.Level11, "a b redrive c d", "parked 4 a/d redriven"},
+		{feature.Level11, "a b redrive c ack", "acknowledged 4 a/c redriven"},
+		{feature.Level11, "a b redrive c d drop", "lost 4 a/d redriven ended"},
+		{feature.Level10, "a b redrive c d drop", "lost 0 /"}, // a node of 0.12.0 could not decode the times
+	} {
+		l := openBacklog(t, c.level, Options{}, proto.GroupSettings{MaxDeliveries: 2, Park: settings.On})
+		id := firstID(l.send(proto.HeaderKey, "a"))
+		for step := range strings.FieldsSeq(c.steps) {
+			switch step {
+			case "cancel":
+				l.job(proto.CancelJob, id)
+			case "retry":
+				l.job(proto.RestoreJob, id)
+			case "drop":
+				l.do(&proto.Parked{Topic: "t", Group: "g", Op: proto.Drop, Max: 1})
+			case "redrive":
+				l.do(&proto.Parked{Topic: "t", Group: "g", Op: proto.Redrive, Max: 1})
+			case "lapse":
+				l.take(1)
+			case "ack":
+				ds, _ := l.take(1)
+				l.settle(proto.Settle{Op: proto.Acknowledge}, ds...)
+			default:
+				ds, _ := l.take(1)
+				l.settle(proto.Settle{Op: proto.Release, Reason: step}, ds...)
+			}
+			l.pass(time.Minute)
+		}
+		a, _ := l.e.Query(proto.Query{Kind: proto.QueryTimeline, Topic: "t", ID: id, Now: l.now.Cluster})
+		a, err := proto.DecodeAnswer(proto.AppendAnswer(nil, &a))
+		want(t, "decoding", err, nil)
+		g := a.Timeline.Groups[0]
+		got := fmt.Sprint(g.State, " ", g.Count, " ", g.FirstError, "/", g.Error)
+		if g.RedrivenAt != 0 {
+			got += " redriven"
+		}
+		if g.EndedAt != 0 {
+			got += " ended"
+			want(t, "the time of the last step", g.EndedAt, l.now.Wall-time.Minute.Milliseconds())
+		}
+		want(t, c.steps, got, c.want)
+	}
+}
+
 func TestJobOperationsNeedLevel10(t *testing.T) {
 	l := openBacklog(t, feature.Level9, Options{}, proto.GroupSettings{})
 	id := firstID(l.send(proto.HeaderKey, "a"))

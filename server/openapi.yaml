@@ -1050,6 +1050,8 @@ components:
         reason: {type: string, enum: [lease_expired, released, rejected, max_deliveries, expired, skipped, dropped], description: Why the message became a dead letter or was lost. Only a lost one is skipped or dropped.}
         lastError: {type: string}
         firstError: {type: string, description: "The earliest error, if that is another."}
+        redrivenAt: {type: string, format: date-time, description: "The last redrive, if the node still remembers it."}
+        endedAt: {type: string, format: date-time, description: "The cancellation or drop, if the node still remembers it."}
         groupPath: {type: string, description: "The group's name, percent-encoded, if it is not UTF-8."}
     Cancel:
       type: object

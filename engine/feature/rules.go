@@ -84,6 +84,7 @@ type Rules struct {
 	ReportsHeld           bool // a group's description counts the messages that wait for their keys
 	CancelsAtAnyTime      bool // a group can cancel a delayed message, and retry a cancelled one
 	MatchesShownErrors    bool // a filter on a dead letter's error also sees the text that stands in for a missing one
+	ReportsActions        bool // a timeline has the times of a redrive, a drop and a cancellation
 	ReceivesAhead         bool // a worker may buffer first deliveries, and return those that it has not started
 }
 
@@ -163,6 +164,7 @@ func resolve(level int) Rules {
 		ReportsHeld:           level >= Level11,
 		CancelsAtAnyTime:      level >= Level11,
 		MatchesShownErrors:    level >= Level11,
+		ReportsActions:        level >= Level11,
 		ReceivesAhead:         level >= Level11,
 	}
 }

@@ -529,10 +529,24 @@ type GroupTimeline struct {
 	FirstError string
 	// Loss is why the message was lost, if State is StateLost.
 	Loss LossReason
+	// RedrivenAt is the last redrive, and EndedAt the cancellation or drop, in Unix ms, if this node remembers them. They need feature level 11.
+	RedrivenAt, EndedAt int64
 }
 
 func (g *GroupTimeline) layout(f coder) coder {
-	f = f.text(&g.Group).byte((*uint8)(&g.State)).uint32(&g.Count).varint(&g.LeasedAt, &g.LeasedUntil, &g.NextAt, &g.ParkedAt)
+	const hasActions = 0x80
+	state := uint8(g.State)
+	if g.RedrivenAt|g.EndedAt != 0 {
+		state |= hasActions
+	}
+	f = f.text(&g.Group).byte(&state).uint32(&g.Count).varint(&g.LeasedAt, &g.LeasedUntil, &g.NextAt, &g.ParkedAt)
+	if f.decoding {
+		g.State = MessageState(state &^ hasActions)
+	}
+	if state&hasActions != 0 {
+		f = f.varint(&g.RedrivenAt, &g.EndedAt)
+		f = f.require(g.RedrivenAt|g.EndedAt != 0)
+	}
 	if g.State == StateLost {
 		f = f.byte((*uint8)(&g.Loss))
 	}

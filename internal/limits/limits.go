@@ -162,6 +162,8 @@ const (
 	NoticePayloadBytesMax = 64 << 10
 	// ReasonBytesMax bounds the error text of a release.
 	ReasonBytesMax = 1 << 10
+	// PastActionsMax bounds the cancelled, dropped and redriven messages whose errors and times a node remembers for their timelines.
+	PastActionsMax = 4096
 	// ReasonsPerGroupBytesMax bounds the error texts that one group stores. Beyond it, messages are released or parked without their text.
 	ReasonsPerGroupBytesMax = 16 << 20
 	// ParkedPerGroupMax applies below feature level 3 only: a group with this many dead letters receives no new messages.

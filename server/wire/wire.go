@@ -570,6 +570,9 @@ type GroupTimeline struct {
 	LastError string `json:"lastError,omitempty"`
 	// FirstError is the earliest error text, if that is another.
 	FirstError string `json:"firstError,omitempty"`
+	// RedrivenAt is the time of the last redrive, and EndedAt that of a cancellation or drop. They are known only for recent ones.
+	RedrivenAt string `json:"redrivenAt,omitempty"`
+	EndedAt    string `json:"endedAt,omitempty"`
 }
 
 // ZoneCopy is one node's copy of a message.

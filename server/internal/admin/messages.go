@@ -204,6 +204,7 @@ func timelineOf(topic string, sealer *proto.Sealer, s *proto.Timeline) wire.Time
 		out.Groups = append(out.Groups, wire.GroupTimeline{
 			Group: g.Group, GroupPath: path, State: g.State.String(), Deliveries: g.Count, Consumer: g.Consumer, By: g.By, LeasedAt: request.FormatTime(g.LeasedAt), LeasedUntil: request.FormatTime(g.LeasedUntil), NextAt: request.FormatTime(g.NextAt),
 			ParkedAt: request.FormatTime(g.ParkedAt), Reason: reason, LastError: g.Error, FirstError: g.FirstError,
+			RedrivenAt: request.FormatTime(g.RedrivenAt), EndedAt: request.FormatTime(g.EndedAt),
 		})
 	}
 	return out

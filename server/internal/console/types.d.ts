@@ -316,6 +316,8 @@ interface GroupTimeline {
   reason?: string;
   lastError?: string;
   firstError?: string;
+  redrivenAt?: string;
+  endedAt?: string;
 }
 
 interface Timeline {

@@ -151,6 +151,9 @@ func findTimeline(sh *shard.Shard, r query.Timeline, now int64) (a timelineResul
 		default:
 			s.NextAt = max(s.NextAt, sh.Store.WallAt(paused))
 		}
+		if sh.Store.Rules().ReportsActions {
+			addAction(sh, &s, sh.Groups.Past.Action(g.Inc, off))
+		}
 		a.timeline.Groups = append(a.timeline.Groups, s)
 	}
 	if over && len(a.timeline.Groups) == 0 {
@@ -160,6 +163,23 @@ func findTimeline(sh *shard.Shard, r query.Timeline, now int64) (a timelineResul
 		a.message.ExpiresAt = sh.Store.WallAt(until)
 	}
 	return a, nil
+}
+
+// addAction adds a redrive, and what the group has forgotten since it finished with the message or redrove it.
+func addAction(sh *shard.Shard, s *proto.GroupTimeline, a group.PastAction) {
+	if a.RedrivenAt != 0 {
+		s.RedrivenAt = sh.Store.WallWhen(a.RedrivenAt)
+	}
+	ended := s.State == proto.StateCancelled && a.Outcome == proto.Cancelled || s.Loss == proto.LostDropped && a.Outcome == proto.LostDropped
+	if ended {
+		s.EndedAt = sh.Store.WallWhen(a.EndedAt)
+		if a.Count > 0 {
+			s.Count, s.LeasedAt = a.Count, sh.Store.WallWhen(a.DeliveredAt)
+		}
+	}
+	if s.Error == "" && (ended || a.RedrivenAt != 0 && (s.Count == a.Count || s.State == proto.StateAcknowledged)) {
+		s.Error, s.FirstError = a.Error, a.FirstError
+	}
 }
 
 // messageResult has the message, or the error result of a receive by ID.

@@ -294,6 +294,7 @@ func (d *DeadLetters) Redrive(off uint64, m *life.Message, at int64) {
 	} else if g.Rules().RemembersRedrive {
 		how = life.Resumed
 	}
+	g.Leases.recordAction(off, m, proto.NotLost)
 	g.Unacked.Apply(off, m, m.Redrive(how, epoch, at))
 }
 
@@ -304,6 +305,7 @@ func (d *DeadLetters) Drop(off uint64, m *life.Message) {
 	if g.Rules().DropCountsAsAcknowledged {
 		g.Leases.acked++
 	}
+	g.Leases.recordAction(off, m, proto.LostDropped)
 	g.Leases.end(off, m, proto.LostDropped)
 }
 

@@ -28,12 +28,16 @@ type PastLeases struct {
 	Last []PastLease
 	// names interns the consumers' names, which repeat often.
 	names map[string]*string
+	// actions is a smaller table of the same kind. It is nil until the first action.
+	actions []PastAction
 }
 
 // Slot returns the slot of a message, which may hold another's lease.
 func (p *PastLeases) Slot(group, off uint64) *PastLease {
-	return &p.Last[(group*0x9e3779b97f4a7c15>>32+off)%pastLeasesMax]
+	return &p.Last[slotOf(group, off)%pastLeasesMax]
 }
+
+func slotOf(group, off uint64) uint64 { return group*0x9e3779b97f4a7c15>>32 + off }
 
 // RecordConsumer records the name of the consumer that has received the deliveries.
 func (p *PastLeases) RecordConsumer(ds []proto.Delivery, by []byte) {

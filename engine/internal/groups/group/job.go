@@ -16,6 +16,7 @@ import (
 func (l *Leases) Cancel(off uint64, m *life.Message) {
 	g := l.g
 	g.assertClean()
+	l.recordAction(off, m, proto.Cancelled)
 	if !m.HeldByHTTP(g.now()) {
 		l.end(off, m, proto.Cancelled)
 		return
@@ -30,6 +31,7 @@ func (l *Leases) CancelUndelivered(b *block.Block, i uint32) {
 	g.assertClean()
 	g.Losses.received(off)
 	l.skip(b, i)
+	l.recordAction(off, nil, proto.Cancelled)
 	g.Losses.addOne(off, proto.Cancelled)
 	g.Keys.withdraw(b, i)
 	g.set.Drops.note(g, off)

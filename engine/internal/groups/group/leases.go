@@ -210,6 +210,9 @@ func (l *Leases) Acknowledge(off uint64, m *life.Message) {
 
 func (l *Leases) acknowledgeOne(off uint64, m *life.Message) {
 	l.acked++
+	if m.Redriven() != life.NotRedriven {
+		l.recordAction(off, m, proto.NotLost)
+	}
 	l.end(off, m, proto.NotLost)
 }
 

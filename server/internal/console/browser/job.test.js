@@ -78,6 +78,31 @@ test("find a job by its ID, read both errors, retry it and cancel it in one grou
   await see(id, region("Cancelled"));
 });
 
+test("a timeline keeps the errors, and has the cancellation, drop or redrive", async () => {
+  await createGroup("refunds", "g", { maxDeliveries: 2 });
+  const timeline = () => region("Group g").getByRole("listitem").evaluateAll((steps) =>
+    steps.slice(1).map((step) => [step.querySelector("span").textContent.replace(/ to .*/, ""), step.querySelector("time") && "at", step.querySelector("code")?.textContent].filter(Boolean).join(" ")));
+  const failures = ["First error first", "1 earlier delivery not acknowledged", "Delivered at"];
+  for (const [action, last] of [
+    ["cancel", ["Last error last", "Cancelled at"]],
+    ["drop", ["Not acknowledged last", "Dead letter dropped at"]],
+    ["redrive", ["Not acknowledged last", "Redriven at", "Waiting for a consumer"]],
+  ]) {
+    const id = await park("refunds", "first");
+    await fail("refunds", "g", (await receive("refunds", "g"))[0], "last");
+    if (action === "cancel") await api("POST", `/v1/topics/refunds/groups/g/messages/${id}/cancel`, {});
+    else await api("POST", `/v1/topics/refunds/groups/g/parked/${action}`, { messageIds: [id] });
+    await open(`topics/refunds/messages/${id}`);
+    await page.getByRole("heading", { name: id }).waitFor();
+    assert.deepEqual(await timeline(), [...failures, ...last]);
+    await screenshot(action);
+  }
+  const [again] = await receive("refunds", "g");
+  await api("DELETE", `/api/v3/topic/refunds/consumer/g/lease/${again.receiptHandle}`);
+  await see("Acknowledged", region("Group g").getByRole("list").filter({ hasNotText: "Waiting for a consumer" }).filter({ hasNotText: "Lease ends" }));
+  assert.deepEqual(await timeline(), ["First error first", "2 earlier deliveries not acknowledged last", "Redriven at", "Delivered at", "Acknowledged at"]);
+});
+
 test("a drop takes only the dead letters that it counted, and a purge counts them", async () => {
   await createGroup("invoices", "g", { maxDeliveries: 1 });
   for (let i = 0; i < 3; i++) await park("invoices", "old");

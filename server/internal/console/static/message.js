@@ -57,20 +57,28 @@ function steps(timeline, g) {
     h("li", { class: tone }, h("div", {}, h("span", {}, label), at && moment(at)), detail && h("code", {}, detail));
   const consumer = g.by ?? (g.consumer === "tercet:http" ? undefined : g.consumer);
   const wasDelayed = timeline.visibleAt && Date.parse(timeline.visibleAt) - Date.parse(timeline.publishedAt) >= 1000;
-  const failed = g.state === "waiting" || (g.state === "ready" && g.deliveries > 0);
-  const rejected = g.reason === "rejected"; // its delivery count is a marker
+  const dropped = g.state === "lost" && g.reason === "dropped";
+  const redriven = g.redrivenAt && step("info", "Redriven", g.redrivenAt);
+  const deliveredSince = Date.parse(g.leasedAt ?? "") >= Date.parse(g.redrivenAt ?? ""); // a waiting worker gets it at once
+  // A cancelled delivery may have been running, so its error is not known to be its own.
+  const failed = g.state === "waiting" || ((g.state === "ready" || dropped) && g.deliveries > 0);
+  const errorHasStep = failed || g.state === "parked" || g.state === "cancelled" || dropped;
+  const rejected = g.reason === "rejected" || g.deliveries === 2 ** 32 - 1; // its delivery count is a marker
   return h("ol", { class: "timeline" },
     step("muted", "Published", timeline.publishedAt),
     g.state === "delayed" ? step("future", "Becomes visible", timeline.visibleAt) : wasDelayed && step("muted", "Became visible", timeline.visibleAt),
     g.firstError && step("warn", "First error", undefined, g.firstError),
-    g.deliveries > 1 && !rejected && step("warn", `${count(g.deliveries - 1)} earlier ${g.deliveries === 2 ? "delivery" : "deliveries"} not acknowledged`, undefined, failed || g.state === "parked" ? undefined : g.lastError),
+    g.deliveries > 1 && !rejected && step("warn", `${count(g.deliveries - 1)} earlier ${g.deliveries === 2 ? "delivery" : "deliveries"} not acknowledged`, undefined, errorHasStep ? undefined : g.lastError),
+    deliveredSince && redriven,
     g.deliveries > 0 && step("info", `Delivered${consumer ? ` to ${consumer}` : ""}`, g.leasedAt),
     g.state === "leased" && step("future", "Lease ends", g.leasedUntil),
     failed && step("warn", "Not acknowledged", undefined, g.lastError),
+    errorHasStep && !failed && g.state !== "parked" && g.lastError && step("warn", "Last error", undefined, g.lastError),
+    !deliveredSince && redriven,
     (g.state === "waiting" || g.state === "ready") && step("future", g.nextAt ? "Next delivery" : "Waiting for a consumer", g.nextAt),
     g.state === "parked" && step("bad", `Dead letter: ${reasonLabel(g.reason).toLowerCase()}`, g.parkedAt, g.lastError),
-    g.state === "lost" && step("bad", "Lost", g.leasedUntil, g.reason),
-    g.state === "cancelled" && step("muted", "Cancelled"),
+    g.state === "lost" && (dropped ? step("bad", "Dead letter dropped", g.endedAt) : step("bad", "Lost", g.leasedUntil, g.reason)),
+    g.state === "cancelled" && step("muted", "Cancelled", g.endedAt),
     g.state === "finished" && step("muted", "Skipped, acknowledged, cancelled or lost"),
     g.state === "acknowledged" && step("good", g.deliveries > 0 ? "Acknowledged" : "Acknowledged or skipped", g.leasedUntil));
 }
