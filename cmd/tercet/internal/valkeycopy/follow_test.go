@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"tercet.dev/tercet/compat/gateway"
 	"tercet.dev/tercet/internal/testing/faultproxy"
@@ -277,7 +278,11 @@ func TestCutoverDoesNotWaitForKeysThatExpire(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
 	from, to := startValkey(t), startTercet(t)
-	from.do("EVAL", "for i = 1, 6000 do redis.call('SET', i, 1, 'PX', 20 * i) end", "0")
+	// A key expires every 20 ms, and almost two seconds later at the destination, as if its clock were slow.
+	const fill = "for i = 1, 6000 do redis.call('SET', i, 1, 'PXAT', string.format('%d', ARGV[1] + 20 * i)) end"
+	now := time.Now().UnixMilli()
+	from.do("EVAL", fill, "0", fmt.Sprint(now))
+	to.do("EVAL", fill, "0", fmt.Sprint(now+expirySlack-100))
 	f := startFollowing(t, from, to, Options{})
 	f.cutover()
 	<-f.ended
