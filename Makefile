@@ -173,7 +173,7 @@ bench-build: build ## build what the other bench targets run: NATS and the runne
 	cd bench/peers && $(GO) build -trimpath -o ../../bin/tercet-gojobs ./gojobs
 	cd bench/peers && $(GO) build -trimpath -o ../../bin/nats-server github.com/nats-io/nats-server/v2
 
-bench-report: bench-build ## Tercet beside its peers, into bench/report (allow 90 minutes; FULL=1 for a longer run, BENCHFLAGS for more)
+bench-report: bench-build ## Tercet beside its peers, into bench/report (allow an hour; FULL=1 for a longer run, BENCHFLAGS for more)
 	.ci/deps report
 	bin/tercet-peers report $(if $(FULL),-full) $(BENCHFLAGS)
 

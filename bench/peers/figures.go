@@ -167,7 +167,7 @@ func (r *results) rows(sets ...string) []row {
 func (r *results) row(l *lineResult, own contender, f figure) row {
 	w := row{figure: f, title: l.Title + f.name, invalid: l.invalid(), leader: l.spread(own, f), follower: l.spread(contender{own.System, own.Way + atFollower}, f)}
 	w.noWait = l.NoWait
-	w.title = map[string]string{wayHTTP: "HTTP: ", wayReceiveAhead: "HTTP with `receiveAhead`: ", wayGoRedis: "client library: "}[own.Way] + w.title
+	w.title = map[string]string{wayHTTP: "HTTP: ", wayGoRedis: "client library: "}[own.Way] + w.title
 	for _, c := range l.Contenders {
 		switch s := l.spread(c, f); {
 		case s.n == 0 || program(c.System) == sysTercet:

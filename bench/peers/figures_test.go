@@ -55,20 +55,17 @@ func sample(name string) *results {
 
 func TestRender(t *testing.T) {
 	for name, wants := range map[string][]string{
-		"roundtrip": {
-			"| 3,000 ±10% | 1,000 ±10% | NATS 1,500 ±10% | 2.00 | 4,000 ±10% | Valkey 500 |", ": behind NATS, with clients at a follower.",
-			"`rabbitmq` has no result from round 1 on: it fell over", "(throughput.svg)", "(leader-kill.svg)",
-		},
 		"get": {
 			"| no WAIT: GET, 50 clients | 3,000 ±10% | 1,000 ±10% | Kvrocks 5,000 ±10% | 0.60 | – | Valkey 500 |",
 			"| no WAIT: GET, 50 clients | 20.2 µs ±10% | 60.6 µs ±10% | 121.2 µs ±10% | 12.1 µs ±10% |", "(no-wait.svg)",
 			"- no WAIT: GET, 50 clients: behind Kvrocks, with clients at the leader and at a follower.",
 		},
-		"clients-1": {"| NATS 0.67 ms ±10% | 2.00 |", "| the leader | 5.98 ms | 9.76 ms | 1 | 2 |", "(latency.svg)"},
+		"clients-1": {"| Valkey 2.02 ms ±10% | 6.00 |", "| the leader | 5.98 ms | 9.76 ms | 1 | 2 |", "(latency.svg)"},
 		"clients-256": {
 			"| client library: publish, 256 clients | 2,400 ±10% | – | Valkey 1,600 ±10% | 1.50 | – | NATS 1,500 |",
 			"| publish, 256 clients | 3,000 ±10% | 1,000 ±10% | NATS, as above | 2.00 | 4,000 ±10% | Valkey 500 |",
-			"| HTTP: publish, 256 clients | 1,800 ±10% | – | NATS, as above | 1.20 | – | – |",
+			"| HTTP: publish, 256 clients | 1,800 ±10% | – | NATS, as above | 1.20 | – | – |", ": behind NATS, with clients at a follower.",
+			"`rabbitmq` has no result from round 1 on: it fell over", "(throughput.svg)", "(leader-kill.svg)",
 		},
 	} {
 		dir := t.TempDir()
@@ -88,14 +85,14 @@ func TestRender(t *testing.T) {
 }
 
 func TestRenderVolumes(t *testing.T) {
-	lines, _ := selectLines(reportShape.lines(), []string{"volume-16"})
+	lines, _ := selectLines(reportShape.lines(), []string{"volume-batch"})
 	r := &results{Lines: []lineResult{{line: lines[0], Done: make([]round, 1)}}}
 	for i, c := range lines[0].Contenders {
 		r.Systems = append(r.Systems, systemResult{Name: c.System, Version: c.System + " 1"})
 		r.Lines[0].Done[0].Turns = append(r.Lines[0].Done[0].Turns, measurement{Contender: c, Rate: []float64{600, 300, 100, 400, 200}[i]})
 	}
 	text := markdown(r, nil)
-	if !strings.Contains(text, "| publish, 16 clients | 600 | 300 | 100 | 400 | 200 | 1.50 |") || strings.Contains(text, "## Throughput") {
+	if !strings.Contains(text, "| publish, 16 clients, batches of 100 | 600 | 300 | 100 | 400 | 200 | 1.50 |") || strings.Contains(text, "## Throughput") {
 		t.Errorf("want the row in the table of volumes alone:\n%s", text)
 	}
 }
@@ -157,7 +154,7 @@ func TestDisturbanceInvalidatesLine(t *testing.T) {
 		"failed probe": {Probes: [2]time.Duration{0, usual}},
 		"crowded turn": {Probes: [2]time.Duration{usual, usual}, Turns: []measurement{{LostCores: 0.7}}},
 	} {
-		r := sample("roundtrip")
+		r := sample("clients-256")
 		r.Lines[0].Done[1].Disturbed = disturbed.disturbance(usual)
 		if text := markdown(r, nil); !strings.Contains(text, "| invalid |") || strings.Contains(text, "±10%") {
 			t.Errorf("%s:\n%s", name, text)
@@ -221,9 +218,9 @@ func TestSmokeClaims(t *testing.T) {
 	if err := check(r); err == nil {
 		t.Error("a program that was not built is accepted")
 	}
-	failed := sample("roundtrip")
+	failed := sample("clients-256")
 	failed.Systems = append(failed.Systems, systemResult{Name: sysTercet}, systemResult{Name: sysRabbit}, systemResult{Name: sysFloor})
-	if err := check(failed); err == nil || err.Error() != "roundtrip, rabbitmq: no result" {
+	if err := check(failed); err == nil || err.Error() != "clients-256, rabbitmq: no result" {
 		t.Errorf("a failed turn: %v", err)
 	}
 

@@ -55,7 +55,7 @@ func (r *runner) jobBacklogs(ctx context.Context, o options, jobs int64) (err er
 	return err
 }
 
-// jobBacklog measures BullMQ on a new cluster with a tenth of jobs waiting, three tenths, and all of them.
+// jobBacklog measures BullMQ on a new cluster with a tenth of jobs waiting, and with all of them.
 func (r *runner) jobBacklog(ctx context.Context, system string, jobs int64) error {
 	if err := bench.Fits(r.dir, bench.Workload{Size: 2 * jobBytes, Messages: jobs, Retention: time.Hour}, 3); err != nil {
 		return err
@@ -93,7 +93,7 @@ func (q *jobQueue) measure(jobs int64) error {
 		}
 	}
 	sample := jobs / 10
-	for _, waiting := range []int64{sample, 3 * sample, jobs} {
+	for _, waiting := range []int64{sample, jobs} {
 		step, err := q.growTo(waiting, sample)
 		if err != nil {
 			return fmt.Errorf("%s with %s jobs: %w", q.system, countText(waiting), err)

@@ -195,56 +195,41 @@ func (s shape) lines() []line {
 // valkeyPair holds the contenders of the workloads that only the Valkey protocol has.
 var valkeyPair = []contender{{sysTercet, wayRESP}, {sysValkey, wayNative}}
 
-// report adds the report's workloads. Each contender makes the report about 18 s longer.
+// report adds the report's workloads. Each contender makes the report about 20 s longer, so what the rows on volumes show is left to them.
 func (t *lineTable) report() {
 	t.set = setReport
-	queues := append(both(sysTercet), native(sysValkey, sysAlways, sysRabbit)...)
-	bothPorts := func(others ...string) []contender {
-		return slices.Concat(both(sysTercet), []contender{{sysTercet, wayHTTP}}, native(others...))
-	}
+	overHTTP := contender{sysTercet, wayHTTP}
 	// The go-redis contenders come first, because a workload's first row shows the figures of NATS and RabbitMQ.
 	library := []contender{{sysTercet, wayGoRedis}, {sysValkey, wayGoRedis}}
-	t.add("clients-256", "publish, 256 clients", append(library, bothPorts(sysValkey, sysAlways, sysRabbit, sysFloor)...), clients(256))
-	t.add("batch", "publish, 16 clients, batches of 100", bothPorts(sysValkey, sysAlways, sysRabbit), func(_ *line, w *bench.Workload) { w.Batch = 100 })
-	// RabbitMQ has no consumer groups, so it would need a new backlog for each turn.
-	t.add("drain", "drain a backlog, 4 consumers, 100 a read", bothPorts(sysValkey, sysAlways), drain(t.backlog, 4, settleAt))
-	t.add("clients-16", "publish, 16 clients", queues, clients(16))
-	t.add("roundtrip", "publish, receive and ack, 16 + 4 clients", everyone(""), func(_ *line, w *bench.Workload) { consume(w, 4, 1) })
-	t.add(linePath, "publish, 1 client", slices.Concat(everyone(""), both(sysSlow5), both(sysFar)), clients(1))
+	t.add("clients-256", "publish, 256 clients", slices.Concat(library, everyone(""), []contender{overHTTP}), clients(256))
+	t.add("drain", "drain a backlog, 4 consumers, 100 a read", append(slices.Clone(valkeyPair), overHTTP), drain(t.backlog, 4, settleAt))
+	t.add(linePath, "publish, 1 client", slices.Concat(both(sysTercet), native(sysValkey), both(sysSlow5), both(sysFar)), clients(1))
 
 	t.set = setLists
-	t.add("list-"+listPush, "LPUSH, 50 clients", valkeyPair, listOf(listPush))
 	t.add("list-"+listWorkers, "half LPUSH, half BRPOP, 50 clients", valkeyPair, listOf(listWorkers))
 
 	t.set = setReport
-	t.add("rate-500", "no WAIT before a delivery: publish to consumer at 500/s", append(both(sysTercet), native(sysValkey)...), paced)
+	t.add("rate-500", "no WAIT before a delivery: publish to consumer at 500/s", valkeyPair, paced)
 	t.noWait()
-	t.add("rtt-1", "1 ms between nodes: publish, 1 client", append(both(sysTercet+zoned), native(sysValkey+zoned)...), clients(1))
 }
-
-// noWaitContenders holds the contenders of the workloads without WAIT.
-var noWaitContenders = append(both(sysTercet), native(sysValkey, sysKvrocks)...)
 
 // lineBullMQ is the name of the workload that adds and completes BullMQ jobs.
 const lineBullMQ = "bullmq"
 
 // noWait adds the workloads of applications that send no WAIT. Those with a keyspace come last, because it stays loaded.
 func (t *lineTable) noWait() {
-	add := func(name, title string, pipeline int, change func(l *line)) {
-		t.add(name, "no WAIT: "+title, noWaitContenders, func(l *line, w *bench.Workload) {
+	add := func(name, title string, who []contender, pipeline int, change func(l *line)) {
+		t.add(name, "no WAIT: "+title, who, func(l *line, w *bench.Workload) {
 			l.NoWait, w.Publishers, w.Size, w.Batch = true, 50, 100, pipeline
 			change(l)
 		})
 	}
 	keys := func(command string) func(*line) { return func(l *line) { l.Keys, l.Keyspace = command, t.keys } }
-	add(lineBullMQ, "BullMQ jobs, added and completed", 1, func(l *line) {
-		// BullMQ refuses Kvrocks, which reports itself as Redis 4.
-		l.BullMQ, l.Contenders = true, append(both(sysTercet), native(sysValkey, sysPostgres)...)
-	})
-	add("lpush", "LPUSH, 50 clients", 1, func(l *line) { l.List = listPush })
-	add("get", "GET, 50 clients", 1, keys(keysGet))
-	add("get-p16", "GET, 50 clients, pipelines of 16", 16, keys(keysGet))
-	add("set-p16", "SET, 50 clients, pipelines of 16", 16, keys(keysSet))
+	add(lineBullMQ, "BullMQ jobs, added and completed", valkeyPair, 1, func(l *line) { l.BullMQ = true })
+	add("lpush", "LPUSH, 50 clients", valkeyPair, 1, func(l *line) { l.List = listPush })
+	add("get", "GET, 50 clients", append(both(sysTercet), native(sysValkey, sysKvrocks)...), 1, keys(keysGet))
+	add("get-p16", "GET, 50 clients, pipelines of 16", valkeyPair, 16, keys(keysGet))
+	add("set-p16", "SET, 50 clients, pipelines of 16", valkeyPair, 16, keys(keysSet))
 }
 
 func (t *lineTable) valkey() {
@@ -272,6 +257,8 @@ func (t *lineTable) extra() {
 		return who
 	}
 	all := slices.Concat(inside(sysTercet), everyone(""), []contender{{sysTercet, wayHTTP}, {sysTercet, wayHTTP + atFollower}}, native(sysDefault))
+	t.add("batch", "publish, 16 clients, batches of 100", append(everyone(""), contender{sysTercet, wayHTTP}), func(_ *line, w *bench.Workload) { w.Batch = 100 })
+	t.add("roundtrip", "publish, receive and ack, 16 + 4 clients", everyone(""), func(_ *line, w *bench.Workload) { consume(w, 4, 1) })
 	t.add("fanout-3", "fan-out to 3 groups, deliveries", everyone(""), func(_ *line, w *bench.Workload) { consume(w, 6, 3) })
 	t.add("list-"+listAlternate, "LPUSH then BRPOP, 50 clients", append(both(sysTercet), native(sysValkey, sysFloor)...), listOf(listAlternate))
 	t.add("rtt-16", "1 ms between nodes: publish, 16 clients", everyone(zoned), clients(16))

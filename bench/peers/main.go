@@ -24,14 +24,14 @@ import (
 
 const usage = `want a command:
 
-  report   compare Tercet with its peers and write the report: an hour, and then growth
+  report   compare Tercet with its peers and write the report, in under an hour
   growth   cost per message, memory and restart time with 1 and 10 million messages or keys, and a million BullMQ jobs
   render   write the report again from its results.json
   list     the lines and the systems, and what is not installed
   soak     30 minutes (-duration) at half load: do memory, disk, file descriptors and p99 level off?
   smoke    a short run of every driver and of faults, which checks that they work and never how fast
-  lists    the report's list workloads alone
-  workers  the report's workers alone: JavaScript beside BullMQ, and Python beside Celery
+  lists    the report's list workload alone
+  workers  the report's clients on the local disk alone, beside job frameworks
   push     the report's pushes alone, beside polling
   tls      the report's rows with TLS alone, beside a plain cluster and Valkey
   volumes  the report's rows on emulated cloud volumes alone; needs root
@@ -84,7 +84,7 @@ func run(ctx context.Context, args []string) error {
 	f.DurationVar(&o.warmup, "warmup", 0, "warm-up of each turn (default 0.5s, with -full 2s)")
 	f.DurationVar(&o.measure, "duration", 0, "duration of each turn (default 5s, with -full 8s); below 1s, backlogs, growth and fault runs shrink too")
 	f.IntVar(&o.rounds, "rounds", 0, "rounds (default 3, with -full 5)")
-	f.DurationVar(&o.budget, "budget", 0, "time after which a line gets one round; the lines end a tenth later (default 65m, or 4h with -full, -duration or -rounds)")
+	f.DurationVar(&o.budget, "budget", 0, "time after which a line gets one round; the lines end a tenth later (default 40m, or 4h with -full, -duration or -rounds)")
 	f.DurationVar(&o.load, "load", 5*time.Minute, "time limit for loading each size of growth, which then measures at the count reached")
 	f.BoolVar(&o.png, "png", false, "also write the charts as PNG")
 	f.BoolVar(&o.profile, "profile", false, "with report: take CPU, allocation, block and mutex profiles and a trace of each node")
@@ -245,7 +245,7 @@ func list(o options) error {
 
 // newRunner returns a runner whose time budget starts now, and a context that ends after 110 % of the budget.
 func newRunner(ctx context.Context, o options) (*runner, context.Context, context.CancelFunc) {
-	budget := 65 * time.Minute
+	budget := 40 * time.Minute
 	if o.full || o.measure > 0 || o.rounds > 0 {
 		budget = 4 * time.Hour
 	}

@@ -13,7 +13,7 @@ var pushing, polling = contender{sysTercet, wayPush}, contender{sysTercet, wayHT
 // push adds the workloads in which Tercet's pushes drain a backlog, beside its own pollers.
 func (t *lineTable) push() {
 	t.set = setPush
-	for _, n := range []int{1, 16, 256} {
+	for _, n := range []int{1, 256} {
 		t.add(fmt.Sprint("push-", n), fmt.Sprintf("push beside polling, %d at once", n), []contender{pushing, polling}, drain(max(t.backlog/8, 2000), n, 1))
 	}
 }

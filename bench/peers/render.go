@@ -75,7 +75,7 @@ func (p *page) comparison(rows []row) {
 	p.paragraph("## Throughput and latency")
 	p.paragraph("Messages or operations per second, or latency: median ± half the range of alternating rounds (%d) of %s. Messages have 1 KiB, list elements, values and jobs 100 B.\n"+
 		"In the rows “client library”, Tercet and Valkey are driven by go-redis, and elsewhere by a minimal RESP or HTTP client, or by a job framework. "+
-		"NATS always uses nats.go, and RabbitMQ amqp091-go.\nThe peers' clients connect to the leader. A ratio above 1 means that Tercet's leader beats the best peer. "+
+		"NATS always uses nats.go, and RabbitMQ amqp091-go.\n"+frameworksText+"\nThe peers' clients connect to the leader. A ratio above 1 means that Tercet's leader beats the best peer. "+
 		"A workload's rows give each peer's figure once.", p.Lines[0].Rounds, p.Lines[0].W.Duration)
 	var cells [][]string
 	shown := map[contender]bool{}

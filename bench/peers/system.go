@@ -45,8 +45,6 @@ const (
 	wayRESP   = "resp"
 	// wayGoRedis is the client type that uses the go-redis library instead of this program's minimal RESP client.
 	wayGoRedis = "go-redis"
-	// wayReceiveAhead is the JavaScript worker with the option receiveAhead.
-	wayReceiveAhead = "receive-ahead"
 	// wayPush publishes over HTTP and has messages pushed to the consumers.
 	wayPush = "push"
 	// atFollower is a suffix for a client type that connects to a follower instead of the leader.

@@ -14,16 +14,9 @@ func (t *lineTable) tls() {
 	t.set = setTLS
 	first := len(t.lines)
 	overHTTP := []contender{{sysTercet, wayHTTP}, {sysTercet + secured, wayHTTP}}
-	for _, n := range []int{16, 256} {
-		t.add(fmt.Sprint("tls-http-", n), fmt.Sprintf("HTTP: publish, %d clients", n), overHTTP, clients(n))
-	}
+	t.add("tls-http-256", "HTTP: publish, 256 clients", overHTTP, clients(256))
 	t.lines[first].Fresh = true // or a plain cluster with the earlier workloads' data would meet a new secure one
-	t.addWorker("tls-send", javaScript, "JavaScript"+sendTitle, overHTTP, 50, 1, t.backlog/8)
-	t.addWorker("tls-worker", javaScript, "JavaScript"+workerTitle, overHTTP, 0, 1, t.backlog/6)
 	overRESP := []contender{{sysTercet, wayRESP}, {sysTercet + secured, wayRESP}, {sysValkey + secured, wayNative}}
-	t.add("tls-lpush", "no WAIT: LPUSH, 50 clients", overRESP, func(l *line, w *bench.Workload) {
-		l.NoWait, l.List, w.Publishers, w.Size = true, listPush, 50, 100
-	})
 	t.add("tls-get", "no WAIT: GET, 50 clients", overRESP, func(l *line, w *bench.Workload) {
 		l.NoWait, l.Keys, l.Keyspace, w.Publishers, w.Size = true, keysGet, t.keys, 50, 100
 	})

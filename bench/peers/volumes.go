@@ -129,12 +129,11 @@ func (t *lineTable) volumes() {
 		return all
 	}
 	queues := who(wayRESP, sysPostgres, sysValkey, sysAlways, sysRabbit)
-	t.add("volume-1", "publish, 1 client", queues, func(_ *line, w *bench.Workload) { w.Publishers = 1 })
-	t.add("volume-16", "publish, 16 clients", queues, clients(16))
-	t.add("volume-256", "publish, 256 clients", queues, clients(256))
+	t.add("volume-1", "publish, 1 client", who(wayRESP, sysPostgres), func(_ *line, w *bench.Workload) { w.Publishers = 1 })
+	t.add("volume-256", "publish, 256 clients", who(wayRESP, sysValkey, sysAlways), clients(256))
 	t.add("volume-batch", "publish, 16 clients, batches of 100", queues, func(_ *line, w *bench.Workload) { w.Batch = 100 })
 	t.add("volume-roundtrip", "publish, receive and ack, 16 + 4 clients", queues, func(_ *line, w *bench.Workload) { consume(w, 4, 1) })
-	t.add("volume-slow", "one follower's volume takes 100 ms a request: publish, 16 clients", queues, func(l *line, w *bench.Workload) {
+	t.add("volume-slow", "one follower's volume takes 100 ms a request: publish, 16 clients", who(wayRESP, sysPostgres, sysRabbit), func(l *line, w *bench.Workload) {
 		l.SlowFollower, w.Warmup = true, slowAfter+slowFor
 	})
 	t.add("volume-rate-500", "publish to consumer at 500/s", who(wayRESP, sysPostgres, sysValkey), func(l *line, w *bench.Workload) {
@@ -151,7 +150,6 @@ func (t *lineTable) volumes() {
 	sends, jobs, peers := t.backlog/12, t.backlog/6, who(wayHTTP, sysValkey, sysPostgres)
 	t.addWorker("volume-send", javaScript, besideJavaScript+sendTitle+batchesCalls, peers, 50, 1, sends)
 	t.addWorker("volume-worker", javaScript, besideJavaScript+workerTitle, peers, 0, 1, jobs)
-	t.addWorker("volume-send", golang, besideGo+sendTitle+batchesCalls, who(wayHTTP, sysPostgres), 50, 1, sends)
 	t.addWorker("volume-worker", golang, besideGo+workerTitle, who(wayHTTP, sysPostgres), 0, 1, jobs)
 	for i := range t.lines[first:] {
 		t.lines[first+i].Fresh, t.lines[first+i].RoundTrip = true, zoneRTT
@@ -188,7 +186,7 @@ func (p *page) volumes() {
 	}
 	p.paragraph("## On cloud volumes\n\nEach node has an **emulated** volume with ext4, and the baseline limits of AWS's gp3: %s IOPS and %d MiB/s. "+
 		"That a request takes %s is an assumption. %s\nEach row has new clusters, so the logs do not reuse their files yet, unless the row itself fills them. "+
-		"Clients are at the leader, and Postgres has a plain table with `SKIP LOCKED` or a job framework.\n"+
+		"Clients are at the leader, and Postgres has a plain table with `SKIP LOCKED` or a job framework.\n"+frameworksText+"\n"+
 		"The row with a slow volume starts %.0f s after that has turned slow. Tercet then waits for two disks, as NATS and RabbitMQ always do. "+
 		"Valkey delivers a message before it replicates it.",
 		countText(int64(gp3.IOPS)), gp3.Bandwidth>>20, millisText(millis(gp3.Latency.Microseconds())), network, slowFor.Seconds())

@@ -50,23 +50,26 @@ func (t *lineTable) workers() {
 		return append([]contender{{sysTercet, wayHTTP}}, native(peers...)...)
 	}
 	add := func(language, title string, who []contender) {
-		t.addWorker("send", language, title+sendTitle+batchesCalls, who, 50, 1, t.backlog/8)
 		t.addWorker("bulk", language, title+": bulk, two callers with 500 each", who, 2, 500, t.backlog/5)
-		t.addWorker("worker", language, title+workerTitle, who, 0, 1, t.backlog/6)
 	}
 	add(javaScript, besideJavaScript, beside(sysValkey, sysPostgres))
 	add(golang, besideGo, beside(sysPostgres))
+	t.addWorker("worker", javaScript, besideJavaScript+workerTitle, beside(sysPostgres), 0, 1, t.backlog/6)
 	t.addWorker("worker", python, "Python beside Celery"+workerTitle, beside(sysValkey), 0, 1, t.backlog/32)
 }
 
 // The parts of the workloads' titles.
 const (
-	besideJavaScript = "JavaScript beside BullMQ and Graphile Worker"
+	besideJavaScript = "JavaScript beside job frameworks"
 	besideGo         = "Go beside River"
 	sendTitle        = ": send, 50 callers"
 	batchesCalls     = " (Tercet's client batches the calls; on Postgres each is a commit)"
 	workerTitle      = ": complete, 50 handlers"
 )
+
+// frameworksText names the peers of Tercet's clients.
+const frameworksText = "Tercet's clients have their defaults. In JavaScript, Valkey has BullMQ, and Postgres has Graphile Worker with its local queue, " +
+	"which is not its default."
 
 // addWorker adds a workload that sends jobs, or drains them if it has no callers.
 func (t *lineTable) addWorker(name, language, title string, who []contender, callers, batch int, jobs int64) {
