@@ -17,7 +17,7 @@ import (
 )
 
 // A subject is a cluster that is filled by a shape. Its topic t has a message for each member, with a tenth of that many keys, and the groups
-// g, fair and idle. For every ten members there is also a delayed message, a dead letter in g, another topic with a group, and a schedule.
+// g, fair, ranked and idle. For every ten members there is also a delayed message, a dead letter in g, another topic with a group, and a schedule.
 type subject struct {
 	b      *testing.B
 	client *harness.Client
@@ -121,6 +121,7 @@ func newSubject(b *testing.B, c *harness.Cluster, shape shape) *subject {
 	side{b: b, name: "Tercet", conn: resptest.Dial(b, c.Leader().Valkey)}.do(shape.fill()...)
 	tenth, keptTenth := shape.members/10, shape.kept/10
 	s.do("PUT T {}", "PUT G {}", "PUT T/groups/idle {}", `PUT T/groups/fair {"settings":{"fair":true}}`, `PUT /v1/acl/users/u {"rules":["off"]}`)
+	s.do(`PUT T/groups/ranked {"settings":{"priorities":true}}`)
 	s.each("PUT /v1/topics/other%d {}", 0, tenth)
 	s.each("PUT /v1/topics/other%d/groups/g {}", 0, tenth)
 	s.each(`PUT /v1/schedules/s%d {"topic":"spare","cron":"@yearly"}`, 0, tenth-1)
