@@ -162,7 +162,7 @@ func (t *tracker) take(ctx context.Context) (c changes, err error) {
 		c.databases, err = t.inspect(timed)
 	}
 	if err != nil {
-		return c, cmp.Or(ctx.Err(), fmt.Errorf("the %s %w (%v)", t.side.name, errGap, err))
+		return c, cmp.Or(ctx.Err(), fmt.Errorf("the %s %w (%w)", t.side.name, errGap, err))
 	}
 	return c, nil
 }
