@@ -190,7 +190,7 @@ func (x *exchange) settleMany(handles []string, s proto.Settle) *errs.Error {
 			return e
 		}
 		x.fitLevel(&s)
-		reply, e := x.Propose(raft.Proposal{Command: s.AppendTo(nil)})
+		reply, e := x.Propose(raft.Proposal{Command: s.AppendTo(make([]byte, 0, 64+16*len(asked)))})
 		if e == nil && len(reply.Codes) != len(asked) {
 			e = errs.New(errs.Internal, "the engine returned %d results for %d leases", len(reply.Codes), len(asked))
 		}

@@ -97,8 +97,8 @@ func (d *Delivery) publishedBefore(ms uint64) {
 
 // FieldsBody returns the JSON body that HTTP consumers receive for an ordinary stream entry.
 func FieldsBody(fields [][]byte) (contentType string, body []byte) {
-	size := FieldsLen(fields) + 2*len(fields)
-	out := fieldsWriter{b: make([]byte, 0, size+size/4)} // with room for some escapes
+	size := FieldsLen(fields) + 6*len(fields)
+	out := fieldsWriter{b: make([]byte, 0, size+size/3)} // with room for base64, or some escapes
 	contentType = out.fields(fields)
 	return contentType, out.b
 }
