@@ -10,30 +10,39 @@ import (
 	"tercet.dev/tercet/bench"
 )
 
-// fill publishes a line's backlog to a system, unless the system has it already.
-func (r *runner) fill(ctx context.Context, l line, system string) error {
-	if _, ok := r.backlogs[system]; ok {
+// publisher returns who publishes the backlog that a contender drains. It has the same protocol, because an HTTP consumer
+// gets a stream entry's binary fields in base64.
+func (c contender) publisher() contender {
+	if c.Way == wayHTTP || c.Way == wayPush {
+		return contender{c.System, wayHTTP}
+	}
+	return contender{c.System, wayRESP}
+}
+
+// fill publishes a line's backlog, unless that publisher has done so already.
+func (r *runner) fill(ctx context.Context, l line, by contender) error {
+	if _, ok := r.backlogs[by]; ok {
 		return nil
 	}
 	w := bench.Workload{Topic: r.newName(), Publishers: 16, Batch: 100, Size: l.W.Size, Messages: l.Backlog, Retention: l.W.Retention, Seed: l.W.Seed}
-	return r.guarded(ctx, system, w, func(ctx context.Context, c cluster) error {
-		filled, err := c.run(ctx, w, wayRESP, bench.Hooks{Progress: r.view.progress})
+	return r.guarded(ctx, by.System, w, func(ctx context.Context, c cluster) error {
+		filled, err := c.run(ctx, w, by.Way, bench.Hooks{Progress: r.view.progress})
 		if err != nil {
 			return fmt.Errorf("publishing the backlog: %w", err)
 		}
 		w.Messages = filled.Messages // requests in flight add a few
-		r.backlogs[system] = w
-		r.view.note("  %s stored %s messages in %.1f s", system, countText(w.Messages), filled.Elapsed.Seconds())
+		r.backlogs[by] = w
+		r.view.note("  %s stored %s messages in %.1f s", by, countText(w.Messages), filled.Elapsed.Seconds())
 		return nil
 	})
 }
 
 // dropBacklogs deletes the backlog of each system.
 func (r *runner) dropBacklogs(ctx context.Context) {
-	for system, w := range r.backlogs {
-		err := r.guarded(ctx, system, bench.Workload{Duration: time.Minute}, func(ctx context.Context, c cluster) error { return c.clean(ctx, w) })
+	for by, w := range r.backlogs {
+		err := r.guarded(ctx, by.System, bench.Workload{Duration: time.Minute}, func(ctx context.Context, c cluster) error { return c.clean(ctx, w) })
 		if err != nil {
-			r.view.note("  deleting the backlog of %s: %v", system, err)
+			r.view.note("  deleting the backlog of %s: %v", by, err)
 		}
 	}
 	clear(r.backlogs)

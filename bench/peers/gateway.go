@@ -89,7 +89,7 @@ func redisBenchmark(command string) func(context.Context, cluster, bench.Workloa
 // bridge returns a program that copies a stream from sysSource. The start of its process counts.
 func (r *runner) bridge(binary string) func(context.Context, cluster, bench.Workload) (float64, error) {
 	return func(ctx context.Context, c cluster, w bench.Workload) (float64, error) {
-		if err := r.fill(ctx, line{W: w, Backlog: w.Messages}, sysSource); err != nil {
+		if err := r.fill(ctx, line{W: w, Backlog: w.Messages}, contender{sysSource, wayRESP}); err != nil {
 			return 0, err
 		}
 		var to string
@@ -99,7 +99,7 @@ func (r *runner) bridge(binary string) func(context.Context, cluster, bench.Work
 		case *tercetCluster:
 			to = strings.Join(c.valkey, ",")
 		}
-		stream, began := r.backlogs[sysSource], time.Now()
+		stream, began := r.backlogs[contender{sysSource, wayRESP}], time.Now()
 		out, err := exec.CommandContext(ctx, binary, "bridge", "--from", r.clusters[sysSource].(*upstreamCluster).addr,
 			"--to", to, "--stream", stream.Topic, "--copy", w.Topic, "--once").CombinedOutput()
 		if err != nil {

@@ -47,8 +47,8 @@ type runner struct {
 
 	clusters  map[string]cluster
 	volumes   map[string]volumes
-	backlogs  map[string]bench.Workload // the current line's backlog in each system
-	keyspaces map[string]int64          // the number of keys loaded into each system
+	backlogs  map[contender]bench.Workload // the current line's backlogs, by their publishers
+	keyspaces map[string]int64             // the number of keys loaded into each system
 	starts    map[string]int
 	probes    []float64
 	topics    int
@@ -59,7 +59,7 @@ func (r *runner) open() (closeAll func(), err error) {
 	if r.dir, err = os.MkdirTemp(r.parent, "tercet-peers-"); err != nil {
 		return nil, err
 	}
-	r.host, r.clusters, r.backlogs, r.starts = newHost(), map[string]cluster{}, map[string]bench.Workload{}, map[string]int{}
+	r.host, r.clusters, r.backlogs, r.starts = newHost(), map[string]cluster{}, map[contender]bench.Workload{}, map[string]int{}
 	r.keyspaces, r.volumes = map[string]int64{}, map[string]volumes{}
 	if r.results.Machine.CPUs == 0 { // a resumed report keeps that of its other rows
 		r.results.Machine = bench.ThisMachine(r.dir)
@@ -198,7 +198,7 @@ func (r *runner) stop(name string) {
 	}
 	delete(r.volumes, name)
 	delete(r.clusters, name)
-	delete(r.backlogs, name)
+	maps.DeleteFunc(r.backlogs, func(by contender, _ bench.Workload) bool { return by.System == name })
 	delete(r.keyspaces, name)
 	os.RemoveAll(filepath.Join(r.dir, name))
 }
@@ -223,7 +223,7 @@ func (r *runner) line(ctx context.Context, l line) lineResult {
 	order := slices.DeleteFunc(slices.Clone(l.Contenders), func(c contender) bool { return r.cluster(ctx, c.System) == nil })
 	defer r.dropBacklogs(ctx)
 	for _, who := range order {
-		if err := r.preload(ctx, l, who.System); err != nil {
+		if err := r.preload(ctx, l, who); err != nil {
 			r.view.note("  %s: %v", who.System, err) // the system's first turn tries again
 		}
 	}
@@ -255,11 +255,11 @@ func (r *runner) line(ctx context.Context, l line) lineResult {
 }
 
 // preload gives a system the backlog or keyspace that a line's turns share, if the line has one.
-func (r *runner) preload(ctx context.Context, l line, system string) error {
+func (r *runner) preload(ctx context.Context, l line, who contender) error {
 	if l.Backlog > 0 {
-		return r.fill(ctx, l, system)
+		return r.fill(ctx, l, who.publisher())
 	}
-	return r.loadKeyspace(ctx, l, system)
+	return r.loadKeyspace(ctx, l, who.System)
 }
 
 func (r *runner) round(ctx context.Context, l line, order []contender) round {
@@ -375,7 +375,7 @@ func (r *runner) guarded(ctx context.Context, system string, w bench.Workload, f
 // measure runs one turn of a workload. It uses new topics and deletes them afterwards, unless it has a backlog or a keyspace.
 func (r *runner) measure(ctx context.Context, l line, who contender) (m measurement, err error) {
 	w := l.W
-	if err := r.preload(ctx, l, who.System); err != nil {
+	if err := r.preload(ctx, l, who); err != nil {
 		return m, err
 	}
 	w.Topic = r.newName()
@@ -389,12 +389,13 @@ func (r *runner) measure(ctx context.Context, l line, who contender) (m measurem
 			m.Rate, err = l.program(ctx, c, w)
 			return err
 		case l.Backlog > 0:
-			w.Topic, w.Group = r.backlogs[who.System].Topic, w.Topic
+			backlog := r.backlogs[who.publisher()]
+			w.Topic, w.Group = backlog.Topic, w.Topic
 			run = func(hooks bench.Hooks) (*bench.Result, error) {
 				if l.Set == setPush {
-					return runPush(ctx, c.(*tercetCluster), w, r.backlogs[who.System].Messages, who.Way, hooks)
+					return runPush(ctx, c.(*tercetCluster), w, backlog.Messages, who.Way, hooks)
 				}
-				return runDrain(ctx, c, w, r.backlogs[who.System].Messages, who.Way, hooks)
+				return runDrain(ctx, c, w, backlog.Messages, who.Way, hooks)
 			}
 		case l.List != "":
 			run = func(hooks bench.Hooks) (*bench.Result, error) { return runList(ctx, c, l, w, who.Way, hooks) }
