@@ -44,6 +44,8 @@ func TestRetryIsTheLibrarysOwn(t *testing.T) {
 }
 
 // TestFailedJobsPage runs the commands of docs/failed-jobs.md on the example's jobs.
+//
+//tier:processes
 func TestFailedJobsPage(t *testing.T) {
 	n := harness.Start(t, harness.Options{Nodes: 1}).Nodes[0]
 	example := harness.StartProcess(t, filepath.Join(t.TempDir(), "log"), "", []string{"VALKEY_URL=" + url(n.Valkey, 0)}, "node", filepath.Join(copyExample(t), "failing.js"))

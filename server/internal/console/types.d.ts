@@ -539,6 +539,7 @@ interface JobPage {
 /** The sum of a search's steps so far. */
 interface JobSearch extends Required<Pick<JobPage, "jobs" | "examined" | "unreadable" | "matched" | "retried" | "refused" | "total">> {
   running: boolean;
+  error?: unknown;
   start?: JobPage;
   refusal?: JobRefusal;
   next?: string;

@@ -2,8 +2,6 @@ package jobqueues
 
 import (
 	"cmp"
-	"encoding/json"
-	"strings"
 	"time"
 
 	"tercet.dev/tercet/server/wire"
@@ -38,13 +36,7 @@ func readBullRecord(k *keys, root, id string) (*record, error) {
 	return &record{
 		Job: wire.Job{ID: id, Name: f[0], Arguments: unescaped(f[1]), Attempts: new(int64(number(cmp.Or(f[2], f[3])))),
 			CreatedAt: at(f[4]), StartedAt: at(f[5]), FailedAt: at(f[6]), Error: f[7]},
-		stack: func() string {
-			var traces []string // one for each attempt
-			if json.Unmarshal([]byte(k.fields(root+":"+id, "stacktrace")[0]), &traces) != nil {
-				return ""
-			}
-			return strings.Join(traces, "\n\n")
-		},
+		stack:   func() string { return joined(k.fields(root+":"+id, "stacktrace")[0], "\n\n") }, // one for each attempt
 		command: func() string { return "await (await queue.getJob(" + literal(id) + ")).retry()" },
 	}, nil
 }

@@ -134,7 +134,7 @@ func (m *Monitor) locate(ctx context.Context, search wire.JobSearch) (p place, _
 	case len(places) == 0:
 		return p, errs.New(errs.NotFound, "no job queue is named %q", cut(search.Queue, nameBytesMax)).WithHint("`tercet jobs` lists the names and databases")
 	case places[0].db != places[len(places)-1].db:
-		return p, errs.New(errs.BadRequest, "databases %d and %d both have this queue: choose one with db", places[0].db, places[len(places)-1].db)
+		return p, errs.New(errs.BadRequest, "databases %d and %d both have this queue: choose one with --db, or the parameter db", places[0].db, places[len(places)-1].db)
 	default:
 		return places[0], nil
 	}

@@ -165,6 +165,15 @@ func TestSearchCountsWhatItCannotRead(t *testing.T) {
 	if jobs, counts := r.find("queue=queue:a"); len(jobs) != 14 || counts.Unreadable != 2 {
 		t.Errorf("got %d jobs and %+v", len(jobs), counts)
 	}
+	// One that is too large alone is passed. The queue is newer than the last count.
+	r.do("setrange", "large", strconv.Itoa(limits.StepWorkMax), "x")
+	r.script("sadd queues b\nlpush queue:b " + deadJob("before", ""))
+	if _, err := compat.Eval(t.Context(), r.node, 0, "return redis.call('LPUSH', 'queue:b', redis.call('GET', 'large'), ARGV[1])", nil, []string{deadJob("after", "")}); err != nil {
+		t.Fatal(err)
+	}
+	if jobs, counts := r.find("queue=queue:b&state=waiting"); len(jobs) != 2 || counts.Unreadable != 1 {
+		t.Errorf("got %+v and %+v", jobs, counts)
+	}
 }
 
 // No test runs a worker of Resque, so these are the keys that its source code writes.

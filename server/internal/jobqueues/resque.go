@@ -33,7 +33,7 @@ func (j *resqueJob) valid() bool { return j.Class != "" && j.Args != nil && j.JI
 type resqueRun struct {
 	Queue, Exception, Error string
 	Payload                 resqueJob
-	Backtrace               []string
+	Backtrace               json.RawMessage
 	RunAt                   string `json:"run_at"`
 	FailedAt                string `json:"failed_at"`
 }

@@ -29,7 +29,7 @@ func resqueSources(k *keys, root, key string) []source {
 			}
 			r := run.Payload.record(e.text)
 			r.StartedAt, r.FailedAt, r.Error = parseTime(time.RFC3339, run.RunAt), run.failedAt(), errorText(run.Exception, run.Error)
-			r.stack = func() string { return strings.Join(run.Backtrace, "\n") }
+			r.stack = func() string { return joined(string(run.Backtrace), "\n") }
 			r.command = func() string { return fmt.Sprintf("Resque::Failure.requeue(%d%s)", e.index, list) }
 			return r, nil
 		}

@@ -88,11 +88,10 @@ func parseSidekiqRecord(text string) (_ *record, queue string, _ error) {
 			CreatedAt: sidekiqTime(j.CreatedAt), FailedAt: j.failedAt(), Error: errorText(j.ErrorClass, j.ErrorMessage)},
 		stack: func() string {
 			var compressed string
-			var lines []string
-			if json.Unmarshal(j.ErrorBacktrace, &compressed) != nil || json.Unmarshal([]byte(inflate(fromBase64(compressed))), &lines) != nil {
+			if json.Unmarshal(j.ErrorBacktrace, &compressed) != nil {
 				return ""
 			}
-			return strings.Join(lines, "\n")
+			return joined(inflate(fromBase64(compressed)), "\n")
 		},
 		command: func() string { return "Sidekiq::DeadSet.new.find_job(" + literal(j.JID) + ").retry" },
 	}, j.Queue, nil

@@ -3,6 +3,7 @@ package jobqueues
 import (
 	"compress/zlib"
 	"encoding/base64"
+	"encoding/json"
 	"encoding/json/jsontext"
 	"fmt"
 	"io"
@@ -40,6 +41,15 @@ func compacted(text string) string {
 		return text
 	}
 	return string(value)
+}
+
+// joined returns the strings of a JSON array, or nothing for another text.
+func joined(array, separator string) string {
+	var texts []string
+	if json.Unmarshal([]byte(array), &texts) != nil {
+		return ""
+	}
+	return strings.Join(texts, separator)
 }
 
 // inflate returns the start of a zlib stream's data, up to the size of a job that can be read uncompressed.

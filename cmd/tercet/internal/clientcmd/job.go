@@ -207,9 +207,9 @@ func (a *app) countRetries(ctx context.Context, cl *api.Client, s wire.JobSearch
 	case found.Matched == 0:
 		return cli.WithExit(cli.ExitNotFound, errors.New("no failed job matches"))
 	case found.Matched == found.Refused:
-		return refusedJobs(found)
+		return refusedJobs(s.Queue, found)
 	case found.Refused > 0:
-		a.Note("%s", refusedJobs(found))
+		a.Note("%s", refusedJobs(s.Queue, found))
 	}
 	return cli.Usage(fmt.Errorf("failed jobs that would be retried: %d; to retry them, add --confirm %s", found.Matched-found.Refused, shell.Word(s.Queue)))
 }
@@ -237,14 +237,14 @@ func (a *app) retryJobs(ctx context.Context, cl *api.Client, s wire.JobSearch) e
 	if err := a.Printf(done, "%d retried\n", done.Retried); err != nil || done.Refused == 0 {
 		return err
 	}
-	return refusedJobs(done)
+	return refusedJobs(s.Queue, done)
 }
 
-func refusedJobs(c wire.JobCounts) error {
+func refusedJobs(queue string, c wire.JobCounts) error {
 	reason, command := withoutControls(c.Refusal.Reason), withoutControls(c.Refusal.Command)
 	if c.Refused == 1 {
 		return cli.WithExit(cli.ExitPrecondition, fmt.Errorf("1 job is refused: %s. The framework's own command is:\n  %s", reason, command))
 	}
 	return cli.WithExit(cli.ExitPrecondition, fmt.Errorf("%d jobs are refused, the first because %s. The framework's own command for it is:\n  %s\n"+
-		"`tercet job list` with -o json has that of each job, as refusal.command", c.Refused, reason, command))
+		"Each job has its own as refusal.command in %s", c.Refused, reason, command, shell.Code("tercet job list %s --state failed --max 0 -o json", queue)))
 }

@@ -79,3 +79,18 @@ test("a search shows its progress between steps", async () => {
   await main().getByText("Searched 60 jobs.").waitFor();
   assert.equal(await main().getByRole("row").count(), 1 + 11);
 });
+
+test("a search whose step fails keeps its jobs, and can be continued", async () => {
+  await page.unrouteAll();
+  await page.route("**/v1/job-queues/jobs?*", (route) => {
+    const url = new URL(route.request().url());
+    url.searchParams.set("limit", "1");
+    return url.searchParams.has("cursor") ? route.abort() : route.continue({ url: url.href });
+  });
+  await page.goto(`${home.http}/#/jobs/list?queue=bull:mail&db=0&text=user4`);
+  await main().getByText("The node does not respond.").waitFor();
+  await main().getByText("user49").waitFor();
+  await page.unrouteAll();
+  await main().getByRole("link", { name: "Next" }).click();
+  await main().getByText("user48").waitFor();
+});

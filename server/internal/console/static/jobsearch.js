@@ -50,6 +50,7 @@ addEventListener("hashchange", forgetSearch);
 
 /**
  * Returns the view's search for some jobs once it has ended or run for a moment. The view is redrawn while it goes on.
+ * If a later step fails, the search has the error beside what it has found.
  * @param {Route} route
  * @param {Record<string, string | null>} query
  * @param {number} wanted
@@ -65,8 +66,11 @@ export async function searchOfView(route, query, wanted) {
   try {
     await Promise.race([ended, new Promise((resolve) => setTimeout(resolve, redrawMs))]);
   } catch (error) {
-    if (current?.search === search) forgetSearch();
-    throw error;
+    search.error = error;
+    if (!search.start) {
+      if (current?.search === search) forgetSearch();
+      throw error;
+    }
   }
   if (search.running && current?.search === search) setTimeout(refresh);
   return search;

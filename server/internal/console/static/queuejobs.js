@@ -6,7 +6,7 @@ import { refusalNotice, retryJob, retryMatches } from "./jobretry.js";
 import { forgetSearch, progressOf, searchOfView } from "./jobsearch.js";
 import { go, queueLink, refresh, withQuery } from "./location.js";
 import { bodyCard } from "./message.js";
-import { badge, button, card, empty, facts, footer, heading, linkButton, moment, muted, notice, pageSize, table, tabs } from "./ui.js";
+import { badge, button, card, empty, errorNotice, facts, footer, heading, linkButton, moment, muted, notice, pageSize, table, tabs } from "./ui.js";
 
 /** @type {Record<string, {label: string, tone: Tone, time: "failedAt" | "startedAt" | "dueAt" | "createdAt"}>} */
 const states = {
@@ -78,7 +78,7 @@ export async function queueJobsPage(route) {
     } },
     { title: "Error and arguments", class: "grow", cell: (j) => [j.error && h("span", { class: "preview bad", title: j.error }, j.error), h("code", { class: "preview" }, j.arguments)] },
   ];
-  const none = !search.running && empty(text ? "No job matches" : state ? "No jobs in this state" : "No jobs", sentence(search.start?.note ?? ""));
+  const none = !search.running && !search.error && empty(text ? "No job matches" : state ? "No jobs in this state" : "No jobs", sentence(search.start?.note ?? ""));
   return [
     heading(queue.queue, {
       crumbs: [["Job queues", "#/jobs"]],
@@ -89,6 +89,7 @@ export async function queueJobsPage(route) {
       .map(([value = "", label = ""]) => ({ label, href: withQuery({ state: value, cursor: null }), current: value === state })))),
     searchForm("Text in the arguments or error (case-sensitive)", text, (value) => withQuery({ text: value, cursor: null }),
       h("button", { type: "submit" }, "Search"), text && linkButton("Clear", withQuery({ text: null, cursor: null }))),
+    h("div", { class: "stack" }, search.error !== undefined && errorNotice(search.error)),
     card(states[state]?.label ?? "All jobs", findById(queue),
       search.jobs.length > 0 ? table(columns, search.jobs) : none,
       search.running ? h("div", { class: "padded" }, progressOf(search)) : footer(`${text ? `Searched ${plural(search.examined, "job")}. ` : ""}${unreadableNote(search)}`,
@@ -109,6 +110,7 @@ export async function queueJobPage(route) {
     actions: [refreshButton(), job?.state === "failed" && !job.refusal && button("Retry", () => retryJob(queue, id), "primary")],
   });
   if (search?.running) return [top, h("div", { class: "card padded" }, progressOf(search))];
+  if (search?.error) return [top, errorNotice(search.error)];
   if (!job) {
     return [top, card("Not found", findById(queue), empty("No failed, running, delayed or waiting job has this ID",
       `A job that has completed is not shown. ${sentence(search?.start?.note ?? "")} ${search ? unreadableNote(search) : ""}`))];
