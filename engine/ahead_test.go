@@ -103,6 +103,9 @@ func TestCancelSaysHowLongAMessageMayStart(t *testing.T) {
 		if d := wait(0); d <= 0 || d > limits.BufferedMax {
 			t.Errorf("operation %d: a new lease may start for %s", op, d)
 		}
+		if d := wait(0); op == proto.CancelJob && d <= 0 {
+			t.Error("a repeated cancel does not wait")
+		}
 		want(t, "an undelivered message", wait(2), time.Duration(0))
 		l.pass(limits.BufferedMax)
 		want(t, "an old lease", wait(1), time.Duration(0))

@@ -3,7 +3,11 @@ package client_test
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"slices"
 	"strconv"
 	"sync"
@@ -131,6 +135,40 @@ func TestABusyConsumerReturnsItsBuffer(t *testing.T) {
 	got, err := response.All()
 	if !slices.ContainsFunc(got, func(d *api.Delivery) bool { return d.ID == ids[blocker+1] && d.Count == 1 }) {
 		t.Errorf("another consumer got %d messages and %v, but not the first delivery of job %d", len(got), err, blocker+1)
+	}
+}
+
+func TestOneHandlerHasOneReceiveInFlight(t *testing.T) {
+	n, _, admin := startNode(t)
+	ids := backlog(t, admin, nil, 2000)
+	var receives, most atomic.Int64
+	target, _ := url.Parse(n.URL())
+	forward := httputil.NewSingleHostReverseProxy(target)
+	forward.Transport = &http.Transport{DisableKeepAlives: true}
+	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get(wire.HeaderReceiveAhead) == "" {
+			forward.ServeHTTP(w, r)
+			return
+		}
+		most.Store(max(most.Load(), receives.Add(1)))
+		response := httptest.NewRecorder()
+		forward.ServeHTTP(response, r)
+		receives.Add(-1)
+		maps.Copy(w.Header(), response.Header())
+		w.WriteHeader(response.Code)
+		w.Write(response.Body.Bytes())
+	}))
+	defer web.Close()
+	var all sync.WaitGroup
+	all.Add(len(ids))
+	stop := consume(t, connect(t, client.Config{Servers: []string{web.URL}}), "t", client.ConsumeOptions{}, func(context.Context, *client.Delivery) error {
+		all.Done()
+		return nil
+	})
+	all.Wait()
+	stop()
+	if most.Load() != 1 {
+		t.Errorf("%d receives were in flight at once, and could overtake each other", most.Load())
 	}
 }
 

@@ -18,7 +18,7 @@ const (
 	quickMax = 25 * time.Millisecond
 	// window is the time whose quick jobs give the size of the buffer.
 	window = 10 * time.Millisecond
-	// aheadReceivesMax bounds the receives in flight.
+	// aheadReceivesMax bounds the receives in flight. A worker with one slot has one, and so keeps the messages' order.
 	aheadReceivesMax = 3
 )
 
@@ -84,7 +84,7 @@ func (r *run) receiveAhead(ctx, handlers context.Context) error {
 			r.returnAll(ctx, buffer[0].messages)
 			waiting, buffer, invited = waiting-len(buffer[0].messages), buffer[1:], false
 		}
-		for size := r.quick.recent(); invited && size > 0 && ctx.Err() == nil && receives < aheadReceivesMax; {
+		for size := r.quick.recent(); invited && size > 0 && ctx.Err() == nil && receives < min(aheadReceivesMax, r.Concurrency); {
 			// The acknowledgements may fall behind by one round.
 			room := min(r.busy.free()+size-waiting, 2*(r.Concurrency+size)-int(r.leased.Load())) - requested
 			n := min(room, limits.ReceiveBatchMax)

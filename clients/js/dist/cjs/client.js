@@ -1949,7 +1949,8 @@ class Scheduler {
             if (this.free > 0)
                 this.planSoon();
         }
-        if (busy && this.free > 0 && !this.planned) {
+        // A buffer leaves no slot over, and would keep the idle groups from polling.
+        if (busy && (buffering || (this.free > 0 && !this.planned))) {
             this.idlePolls = newController();
             this.planSoon();
         }
@@ -1972,7 +1973,10 @@ class Scheduler {
         // As in `plan`, the acknowledgements may fall behind by one round.
         let room = Math.min(this.free + size - this.waiting.length, 2 * (this.slots + size) - this.jobs.size) - requested;
         // The slots that a poll has reserved would not be free for the buffer.
-        const ready = this.sources.filter((s) => s.backlog && s.ahead.allowed() && !s.pause && s.polls === 0 && s.receives < RECEIVES_MAX);
+        const ready = this.sources.filter((s) => {
+            const most = Math.min(RECEIVES_MAX, s.limit, this.slots); // one slot keeps the messages' order
+            return s.backlog && s.ahead.allowed() && !s.pause && s.polls === 0 && s.receives < most;
+        });
         ready.forEach((source, i) => {
             const own = source.limit + source.ahead.size() - source.used - source.ahead.requested;
             const count = Math.min(Math.ceil(room / (ready.length - i)), own, BATCH_MAX);

@@ -67,6 +67,7 @@ func changeJob(sh *shard.Shard, g *group.Group, c *proto.Job, id proto.MessageID
 	case l == nil || l.State() == life.Finished:
 		return changeUndelivered(sh, g, c, id)
 	case l.Cancelled() && c.Op != proto.RestoreJob:
+		noteBuffered(res, g, l) // for a cancel that is repeated
 		return errs.AlreadyAcknowledged, nil
 	case c.Op != proto.CancelJob && (l.Running() || l.Cancelled()):
 		return errs.LeasedElsewhere, nil
