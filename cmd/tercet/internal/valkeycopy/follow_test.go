@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/valkey-io/valkey-go"
+
 	"tercet.dev/tercet/compat/gateway"
 	"tercet.dev/tercet/internal/testing/faultproxy"
 	"tercet.dev/tercet/internal/testing/redistest"
@@ -98,6 +100,18 @@ func (s *server) await(want string, args ...string) {
 	until(s.t, fmt.Sprint(args, " to be ", want), func() bool { return s.do(args...) == want })
 }
 
+// transact runs commands at once, and on one of the client's connections.
+func (s *server) transact(commands ...string) {
+	s.t.Helper()
+	var built []valkey.Completed
+	for _, command := range slices.Concat([]string{"MULTI"}, commands, []string{"EXEC"}) {
+		built = append(built, s.client.B().Arbitrary(strings.Fields(command)...).Build())
+	}
+	if err := s.client.DoMulti(s.t.Context(), built...)[len(commands)+1].Error(); err != nil {
+		s.t.Fatalf("%q: %v", commands, err)
+	}
+}
+
 // The users have the permissions that docs/from-elasticache.md lists. Redis 7.0 does not announce changes to groups.
 //
 //tier:processes
@@ -173,19 +187,15 @@ func TestBusyLargeKeyIsCopiedAtTheCutover(t *testing.T) {
 func TestFollowComparesAllKeysAfterAGap(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
-	const swap = "redis.call('SWAPDB', 0, 1)"
 	for name, tc := range map[string]struct {
 		fault func(from, to *server)
 		keys  int
 		cause string
 	}{
-		"reconnect": {func(from, _ *server) { from.run("CLIENT KILL TYPE normal", "DEL a") }, 2, "the source may have changed unnoticed"},
-		"flush":     {func(from, _ *server) { from.do("EVAL", "redis.call('FLUSHDB') redis.call('SET', 'new', 1)", "0") }, 2, "a flush"},
-		"swap":      {func(from, _ *server) { from.do("EVAL", swap, "0") }, 3, "the source may have changed unnoticed"},
-		"hidden swap": {func(from, _ *server) {
-			b := from.client.B()
-			from.client.DoMulti(from.t.Context(), b.Multi().Build(), b.Swapdb().Index1(0).Index2(1).Build(), b.ConfigResetstat().Build(), b.Exec().Build())
-		}, 3, "the source may have changed unnoticed"},
+		"reconnect":                {func(from, _ *server) { from.transact("CLIENT KILL TYPE normal", "DEL a") }, 2, "the source may have changed unnoticed"},
+		"flush":                    {func(from, _ *server) { from.transact("FLUSHDB", "SET new 1") }, 2, "a flush"},
+		"swap":                     {func(from, _ *server) { from.transact("SWAPDB 0 1") }, 3, "(SWAPDB)"},
+		"hidden swap":              {func(from, _ *server) { from.transact("SWAPDB 0 1", "CONFIG RESETSTAT") }, 3, "(CONFIG RESETSTAT"},
 		"flush of the destination": {func(_, to *server) { to.run("FLUSHALL") }, 3, "the destination may have changed unnoticed"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -214,11 +224,13 @@ func TestFollowNoticesAnotherServerAtTheAddress(t *testing.T) {
 	endpoint.target.Addr = proxy.Addr()
 	f := startFollowing(t, &endpoint, to, Options{})
 	proxy.Lead(next.target.Addr)
+	var kills []string
 	for line := range strings.Lines(strings.TrimPrefix(old.do("CLIENT", "LIST"), "txt:")) {
 		if id := strings.TrimPrefix(strings.Fields(line)[0], "id="); !strings.Contains(line, "flags=tB") {
-			old.do("CLIENT", "KILL", "ID", id)
+			kills = append(kills, "CLIENT KILL ID "+id)
 		}
 	}
+	old.transact(kills...)
 	f.await("the copy to catch up again", func() bool { return f.readies == 2 })
 	f.finish(1)
 }
