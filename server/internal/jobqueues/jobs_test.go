@@ -289,11 +289,12 @@ func TestRetryRefusesAQueueThatIsPartlyOnTheUpstream(t *testing.T) {
 
 func TestBatchOfLargeJobsFitsAnEntry(t *testing.T) {
 	r := newJobRig(t)
-	r.script(testedSidekiq)
-	for i, size := range []int{retriedBytesMax - 100, retriedBytesMax - 100, retriedBytesMax - 100, batchBytes/2 - 200} {
-		r.do("zadd", "dead", strconv.Itoa(i), deadJob(strconv.Itoa(i), `,"x":"`+strings.Repeat("x", size)+`"`))
+	r.script(testedSidekiq + "sadd queues a")
+	const n = limits.EntryBytesMax / retriedBytesMax
+	for i := range n {
+		r.do("zadd", "dead", strconv.Itoa(i), deadJob(strconv.Itoa(i), `,"x":"`+strings.Repeat("x", retriedBytesMax-100)+`"`))
 	}
-	if got := r.retry(wire.JobSearch{Queue: "queue:a"}, func() {}); got.Retried != 4 || r.length("llen", "queue:a") != 4 {
+	if got := r.retry(wire.JobSearch{Queue: "queue:a"}, func() {}); got.Retried != n || r.length("llen", "queue:a") != n {
 		t.Errorf("%+v", got)
 	}
 }
