@@ -58,6 +58,7 @@ func (d digest) equals(other digest) bool {
 func (c *copier) reader(db *database, s *side, key string, emit func(element) error) *reader {
 	return &reader{side: s, key: key, forTercet: db.to.tercet, emit: func(e element) error {
 		if s == db.from {
+			db.hadKeys.Store(true)
 			c.update(func() { c.progress.Bytes += int64(e.size()) })
 		}
 		return emit(e)

@@ -7,6 +7,7 @@
 package valkeycopy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -95,7 +96,9 @@ const (
 type copier struct {
 	Options
 	databases []*database
-	large     chan struct{}
+	// skipped has the source's databases that were empty at first and that the destination lacks, with its refusal.
+	skipped map[int]error
+	large   chan struct{}
 
 	mu       sync.Mutex
 	report   Report
@@ -116,6 +119,8 @@ type database struct {
 	from, to *side
 	// hasKeys is set once the comparison has found a key at the source.
 	hasKeys bool
+	// hadKeys is set once the run has read any key at the source.
+	hadKeys atomic.Bool
 	// wasEmpty is set if the destination had no key when the run began.
 	wasEmpty bool
 	// littered is set while the destination may have temporary keys of failed attempts.
@@ -124,7 +129,7 @@ type database struct {
 
 // Run copies and then compares. A key that cannot be copied is a warning and shows in the report. After an error, the report is incomplete.
 func Run(ctx context.Context, o Options) (Report, error) {
-	c := &copier{Options: o, large: make(chan struct{}, largeKeysMax), report: Report{Differences: []Difference{}}}
+	c := &copier{Options: o, skipped: map[int]error{}, large: make(chan struct{}, largeKeysMax), report: Report{Differences: []Difference{}}}
 	defer func() {
 		for _, db := range c.databases {
 			db.from.close()
@@ -148,6 +153,9 @@ func (c *copier) copyAll(ctx context.Context) error {
 		}
 	}
 	if err := c.pass(ctx, true, c.compareKey); err != nil {
+		return err
+	}
+	if err := c.checkSkipped(ctx); err != nil {
 		return err
 	}
 	return c.tidy(ctx)
@@ -186,10 +194,12 @@ func (c *copier) open(ctx context.Context) error {
 		}
 		if err != nil {
 			from.close()
+			err = fmt.Errorf("database %d: %w", source.Database, err)
 			if n > 0 && size == 0 && noSuchDatabase(err) {
+				c.skipped[n] = err
 				continue
 			}
-			return fmt.Errorf("database %d: %w", source.Database, err)
+			return err
 		}
 		taken, err := to.size(ctx, c.Match) // a failure only costs a lookup for each key
 		c.databases, c.total = append(c.databases, &database{from: from, to: to, wasEmpty: err == nil && taken == 0}), c.total+size
@@ -198,6 +208,24 @@ func (c *copier) open(ctx context.Context) error {
 		return nil
 	}
 	return c.checkApart(ctx, c.databases[0])
+}
+
+// checkSkipped fails if a database that open has skipped is no longer empty.
+func (c *copier) checkSkipped(ctx context.Context) error {
+	for n, refusal := range c.skipped {
+		source := c.From
+		source.Database = n
+		from, err := connect(ctx, "source", source)
+		if err != nil {
+			return err
+		}
+		size, err := from.size(ctx, c.Match)
+		from.close()
+		if err != nil || size > 0 {
+			return cmp.Or(err, refusal)
+		}
+	}
+	return nil
 }
 
 // pass calls visit for every key of the source.
@@ -338,14 +366,18 @@ func (c *copier) findExtras(ctx context.Context, db *database) error {
 
 var errEmptySource = errors.New("check --from and --match, or confirm with --force")
 
+func (db *database) refuseErasing() error {
+	return fmt.Errorf("database %d of the source has no key to copy, so --delete would erase database %d of the destination: %w",
+		db.from.database, db.to.database, errEmptySource)
+}
+
 func (c *copier) checkExtra(ctx context.Context, db *database, key string) error {
 	if exists, err := db.from.exists(ctx, key); exists || err != nil {
 		return err
 	}
 	if c.Delete && !c.VerifyOnly {
 		if !db.hasKeys && !c.Force {
-			return fmt.Errorf("database %d of the source has no key to copy, so --delete would erase database %d of the destination: %w",
-				db.from.database, db.to.database, errEmptySource)
+			return db.refuseErasing()
 		}
 		return c.remove(ctx, db, key, !db.wasEmpty)
 	}

@@ -115,7 +115,7 @@ func (f *follower) whileTracking(ctx context.Context, run func() error) (err err
 	defer f.destination.close()
 	f.wrote = func(key string) {
 		f.lastWritten = key
-		f.destination.mark(key) // It must be compared even if it is not announced.
+		f.destination.mark(key, true) // It must be compared even if it is not announced.
 	}
 	defer func() { f.wrote = nil }()
 	return run()
@@ -128,6 +128,10 @@ func (f *follower) compareAll(ctx context.Context) error {
 		f.update(func() { db.hasKeys = true })
 		return f.refresh(ctx, location{db, key}, f.warning(db, key), compareFirst)
 	})
+	for _, db := range f.databases {
+		// If the source has drained during the first copy, the destination has only this run's copies to lose.
+		db.hasKeys = db.hasKeys || !f.compared && db.wasEmpty && db.hadKeys.Load()
+	}
 	if err == nil {
 		err = f.tidy(ctx)
 	}

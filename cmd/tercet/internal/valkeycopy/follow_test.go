@@ -140,14 +140,19 @@ func TestFollow(t *testing.T) {
 
 			t.Log("so do those of the last moment, those to a group, and the undoing of those at the destination")
 			to.run("SET text wrong", "DEL hash", "XACK events billing 1-1")
-			to.database(7).run("SET stranger 1")
+			to.database(6).run("SET stranger 1")
 			from.run("INCR changed", "XGROUP CREATE trimmed late 0", "XACK events billing 2-1")
 			from.do("LPUSH", "long RPUSH", "last")
 			from.do("FUNCTION", "LOAD", "#!lua name=late\nredis.register_function('f', function() return 1 end)")
 			f.finish(fillKeys + 3)
 			expectSame(t, from, to)
-			if f.comparisons != 1 || f.warnings != "" || f.report.Discarded != 0 || !slices.Equal(f.report.Libraries.Copied, []string{"late"}) {
+			if f.comparisons != 1 || f.report.Discarded != 0 || !slices.Equal(f.report.Libraries.Copied, []string{"late"}) {
 				t.Errorf("%d comparisons of all keys, %+v", f.comparisons, f.report)
+			}
+			// The stream has a warning only if the source has not announced its own change in the same round.
+			warned := slices.DeleteFunc(slices.Sorted(strings.Lines(f.warnings)), func(line string) bool { return strings.Contains(line, `"events"`) })
+			if len(warned) != 2 || !strings.Contains(warned[0], `0, key "text": another client`) || !strings.Contains(warned[1], `6, key "stranger": another client`) {
+				t.Errorf("warnings: %q", warned)
 			}
 		})
 	}
@@ -362,14 +367,74 @@ func TestFollowACluster(t *testing.T) {
 }
 
 func TestTrackerBoundsItsNames(t *testing.T) {
-	tr, name := &tracker{changed: map[string]struct{}{}}, strings.Repeat("k", 1<<20)
+	tr, name := &tracker{changed: map[string]bool{}}, strings.Repeat("k", 1<<20)
 	for i := range namesBytesMax >> 20 {
 		if tr.gap != nil {
 			t.Fatalf("a gap after %d names", i)
 		}
-		tr.mark(name + strconv.Itoa(i))
+		tr.mark(name+strconv.Itoa(i), false)
 	}
 	if tr.gap == nil || len(tr.changed) > 0 {
 		t.Errorf("%d names are kept, and the gap is %v", len(tr.changed), tr.gap)
+	}
+}
+
+func TestFollowKeepsKeysOfADatabaseThatTheSourceNeverUsed(t *testing.T) {
+	testenv.Integration(t)
+	t.Parallel()
+	from, to := startValkey(t), startTercet(t)
+	from.run("SET k v")
+	f, other := startFollowing(t, from, to, Options{}), to.database(2)
+	other.run("SET theirs 1")
+	f.cutover()
+	<-f.ended
+	if !errors.Is(f.err, errEmptySource) || other.do("GET", "theirs") != "1" {
+		t.Errorf("%v, and the database has %s keys", f.err, other.do("DBSIZE"))
+	}
+}
+
+func TestFollowFailsForADatabaseThatTheDestinationLacks(t *testing.T) {
+	testenv.Integration(t)
+	t.Parallel()
+	for name, start := range map[string]func(*testing.T) *server{"tracked": func(t *testing.T) *server { return startValkey(t) }, "silent": startTercet} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			from, to := start(t), startValkey(t, "--databases", "1")
+			f := startFollowing(t, from, to, Options{})
+			from.database(3).run("SET late 1")
+			f.cutover()
+			<-f.ended
+			if f.report.Equal || !strings.Contains(fmt.Sprint(f.err), "database 3") {
+				t.Errorf("%+v, %v", f.report, f.err)
+			}
+		})
+	}
+}
+
+func TestFollowASourceThatDrainsDuringTheFirstCopy(t *testing.T) {
+	testenv.Integration(t)
+	t.Parallel()
+	from, to := startValkey(t), startTercet(t)
+	from.run("SET job 1")
+	cutover, drain := make(chan struct{}), sync.OnceFunc(func() { from.run("DEL job") })
+	report := copyKeys(t, from, to, Options{Replace: true, Delete: true, Follow: &Follow{Cutover: cutover, Ready: func() { close(cutover) }},
+		Progress: func(p Progress) {
+			if p.Keys == 1 {
+				drain()
+			}
+		}})
+	expect(t, report, "copied 1, deleted 1, keys 0, missing 0, different 0, extra 0")
+}
+
+// The old version must not outlive a new one that expires before it has its name.
+func TestOverwritingWithAnExpiredCopy(t *testing.T) {
+	t.Parallel()
+	to, err := connect(t.Context(), "destination", startTercet(t).target)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer to.close()
+	if err := new(copier).rename(t.Context(), to, to.temporaryName("k"), "k", true); !errors.Is(err, errGone) {
+		t.Errorf("%v, want %v", err, errGone)
 	}
 }

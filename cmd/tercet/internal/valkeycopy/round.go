@@ -30,6 +30,8 @@ type method int
 const (
 	// compareFirst copies the key if it differs.
 	compareFirst method = iota
+	// revert is compareFirst with a warning, for a key that has changed only at the destination, and not by this run.
+	revert
 	// unlessLarge copies a key that has changed at the source without comparing it, or postpones it if it is large.
 	unlessLarge
 	// overwrite copies a postponed key without comparing it.
@@ -72,22 +74,31 @@ func (f *follower) plan(ctx context.Context, final bool) (map[location]method, e
 	if err != nil {
 		return nil, err
 	}
+	for n := range changed.databases {
+		if err := f.skipped[n]; err != nil {
+			return nil, err
+		}
+	}
 	work := map[location]method{}
 	for _, db := range f.databases {
 		// An announcement names no database, so each is checked unless it is empty on both sides.
 		if !changed.databases[db.from.database] && !written.databases[db.to.database] {
 			continue
 		}
-		for key := range written.keys {
-			if _, waits := f.postponed[location{db, key}]; !waits {
-				work[location{db, key}] = compareFirst
-			}
-		}
 		how := unlessLarge
 		if final {
 			how = compareFirst
 			if err := f.planGroups(ctx, db, work); err != nil {
 				return nil, err
+			}
+		}
+		for key, own := range written.keys {
+			switch _, waits := f.postponed[location{db, key}]; {
+			case waits:
+			case own:
+				work[location{db, key}] = compareFirst
+			default:
+				work[location{db, key}] = revert
 			}
 		}
 		for key := range changed.keys {
@@ -136,6 +147,10 @@ func (f *follower) refresh(ctx context.Context, at location, s scope, how method
 			return nil
 		}
 	}
+	if how == revert {
+		f.warnOfOtherWriter(ctx, at)
+		how = compareFirst
+	}
 	err := retry(ctx, func() (err error) {
 		if how == compareFirst {
 			err = f.reconcile(ctx, at.db, at.key, s)
@@ -143,12 +158,12 @@ func (f *follower) refresh(ctx context.Context, at location, s scope, how method
 			err = f.replace(ctx, at.db, at.key)
 		}
 		if errors.Is(err, errGone) {
-			err = f.remove(ctx, at.db, at.key, false)
+			err = f.removeGone(ctx, at)
 		}
 		return err
 	})
 	switch {
-	case err == nil || endsRun(err):
+	case err == nil || endsRun(err) || errors.Is(err, errEmptySource):
 		return err
 	case how == overwrite || errors.Is(err, errProtected):
 		f.warn(at.db.from, at.key, "not copied: "+err.Error())
@@ -157,6 +172,28 @@ func (f *follower) refresh(ctx context.Context, at location, s scope, how method
 		f.postpone(at, time.Now().Add(retryDelay))
 	}
 	return nil
+}
+
+// warnOfOtherWriter warns if the destination has a value that the source lacks. Expiry is announced too, so it ignores a key
+// that is missing or about to expire. It leaves errors to the refresh that follows.
+func (f *follower) warnOfOtherWriter(ctx context.Context, at location) {
+	if left, _ := at.db.to.do(ctx, at.key, "PTTL").AsInt64(); left != -1 && left <= expirySlack {
+		return
+	}
+	if state, err := f.compare(ctx, at.db, at.key, scope{}); err == nil && state != equal {
+		f.warn(at.db.to, at.key, "another client has written it at the destination, which follows the source; --match can leave it out")
+	}
+}
+
+// removeGone deletes a key that the source lacks, unless the source has never had a key in its database.
+func (f *follower) removeGone(ctx context.Context, at location) error {
+	if !f.Force && !at.db.hadKeys.Load() {
+		if exists, err := at.db.to.exists(ctx, at.key); err != nil || !exists {
+			return err
+		}
+		return at.db.refuseErasing()
+	}
+	return f.remove(ctx, at.db, at.key, false)
 }
 
 func (f *follower) replace(ctx context.Context, db *database, key string) error {

@@ -37,7 +37,7 @@ type tracker struct {
 	shards  []*trackedShard
 
 	mu      sync.Mutex
-	changed map[string]struct{}
+	changed map[string]bool
 	bytes   int
 	gap     error
 }
@@ -52,7 +52,7 @@ type trackedShard struct {
 // track returns a tracker of all changes from now on.
 func track(ctx context.Context, s *side, match string) (t *tracker, err error) {
 	err = retry(ctx, func() error {
-		t = &tracker{side: s, match: match, changed: map[string]struct{}{}}
+		t = &tracker{side: s, match: match, changed: map[string]bool{}}
 		err := t.connect(ctx)
 		if err != nil {
 			t.close()
@@ -125,18 +125,22 @@ func (t *tracker) invalidate(keys []valkey.ValkeyMessage) {
 	}
 	for _, reply := range keys {
 		if key, _ := reply.ToString(); !isTemporary(key) && (t.match == "" || glob.Match(t.match, key)) {
-			t.mark(key)
+			t.mark(key, false)
 		}
 	}
 }
 
-func (t *tracker) mark(key string) {
+// mark notes a change, which is own if the run has made it.
+func (t *tracker) mark(key string, own bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if _, known := t.changed[key]; known || t.gap != nil {
+	if t.gap != nil {
 		return
 	}
-	t.changed[key], t.bytes = struct{}{}, t.bytes+len(key)+nameOverhead
+	if _, known := t.changed[key]; !known {
+		t.bytes += len(key) + nameOverhead
+	}
+	t.changed[key] = t.changed[key] || own
 	if t.bytes > namesBytesMax {
 		t.changed, t.gap = nil, errors.New("too many keys have changed")
 	}
@@ -144,7 +148,8 @@ func (t *tracker) mark(key string) {
 
 // changes is what a tracker has learnt since it was last asked.
 type changes struct {
-	keys map[string]struct{}
+	// keys tells for each whether the run itself has written it.
+	keys map[string]bool
 	// databases has the numbers of those that were not empty after the last of these changes.
 	databases map[int]bool
 }
@@ -156,7 +161,7 @@ func (t *tracker) take(ctx context.Context) (c changes, err error) {
 	err = t.await(timed)
 	t.mu.Lock()
 	c.keys, err = t.changed, cmp.Or(t.gap, err)
-	t.changed, t.bytes = map[string]struct{}{}, 0
+	t.changed, t.bytes = map[string]bool{}, 0
 	t.mu.Unlock()
 	if err == nil {
 		c.databases, err = t.inspect(timed)

@@ -92,7 +92,8 @@ func (w *writer) flush(ctx context.Context) error {
 	return err
 }
 
-// transfer builds a copy of key under a temporary name, and renames it. It overwrites only if told to.
+// transfer builds a copy of key under a temporary name, and renames it. It overwrites only if told to, and then returns
+// errGone if the copy has expired and left the old version in place.
 func (c *copier) transfer(ctx context.Context, db *database, key string, overwrite bool) error {
 	w := writer{side: db.to, key: db.to.temporaryName(key)}
 	large := false
@@ -121,8 +122,8 @@ func (c *copier) transfer(ctx context.Context, db *database, key string, overwri
 		if err = w.flush(ctx); err == nil {
 			err = c.rename(ctx, db.to, w.key, key, overwrite)
 		}
-		if err == nil {
-			return nil
+		if err == nil || errors.Is(err, errGone) {
+			return err
 		}
 	}
 	if w.sent && !endsRun(err) {
@@ -146,6 +147,9 @@ func (c *copier) rename(ctx context.Context, s *side, temporary, key string, ove
 		err = errAppeared
 	}
 	if refusedWith(err, "no such key") { // It has expired.
+		if overwrite {
+			return errGone
+		}
 		return nil
 	}
 	if err == nil {
