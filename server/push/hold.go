@@ -93,7 +93,9 @@ func pushedGroups(subs []*Subscription, topic, group, deployment string) (groups
 	for _, s := range subs {
 		if Matches(s.Topic, topic) {
 			subscribed = subscribed || s.Group == group
-			if deployment == "" || s.Deployment == "" || s.Deployment == deployment {
+			// An application's route gets its subscription for messages that follow only after the first of them.
+			follows := deployment == wire.FollowDeployment && s.Source != "" && !s.Retiring
+			if deployment == "" || s.Deployment == "" || s.Deployment == deployment || follows {
 				groups = append(groups, s.Group)
 			}
 		}

@@ -48,3 +48,13 @@ func TestHoldNamesAKnownGroup(t *testing.T) {
 	hold("d", "new", "", 201)
 	hold("d", "any", "dpl_3", 201)
 }
+
+func TestHoldForARouteThatHasYetToFollow(t *testing.T) {
+	r, app := newRig(t), newEndpointServer(t)
+	r.create(wire.Subscription{Topic: "t", ConsumerGroup: "audit", URL: app.URL, Paused: true})
+	r.roll("shop", "v1", app.URL, "g")
+	r.publish("t", "m", wire.HeaderRouting, "follow", wire.HeaderHoldGroup, "g")
+	if g := r.group("t", "g"); g.Inflight != 1 {
+		t.Errorf("%d messages are held", g.Inflight)
+	}
+}
