@@ -110,6 +110,9 @@ func (d *Dispatcher) serveApplication(call *server.Call) (int, any, error) {
 		return cmp.Or(before, allowsApplication(call, r), errDryRun)
 	})
 	if err == nil {
+		if err := d.moveFollowing(ctx, m.Source); err != nil { // the retirer tries again
+			d.log.Warn("cannot move the subscriptions for messages that follow", "application", m.Source, "error", err)
+		}
 		d.reconcileEverywhere(ctx)
 	} else if errors.Is(err, errDryRun) {
 		err = nil

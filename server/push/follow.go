@@ -68,6 +68,46 @@ func (r *retirer) adoptFollowed(ctx context.Context, c *catalog, term uint64) (*
 	return fresh, err
 }
 
+// keepFollowing takes the place of examine for the messages that follow, while the application has a route for them. It retires
+// nothing, so the cells that are up suffice.
+func (r *retirer) keepFollowing(ctx context.Context, c *catalog, m member, w *watch, now, idle int64) error {
+	w.changedAt = now
+	if gone := m.withoutRoute(); len(gone) > 0 {
+		return r.d.deleteRetiring(ctx, gone)
+	}
+	routes := c.successors(m)
+	lacking := slices.ContainsFunc(routes, func(route *Subscription) bool {
+		return !slices.ContainsFunc(m.subs, func(s *Subscription) bool { return s.route() == route.route() })
+	})
+	successors, news := w.news(routes, now-idle)
+	if !lacking || !news && now-w.searchedAt < searchEvery {
+		return r.d.follow(ctx, c, m, nil)
+	}
+	page, err := r.d.inventory(ctx, true, m.ID)
+	if page == nil {
+		return err
+	}
+	err = cmp.Or(r.d.follow(ctx, c, m, withOwed(nil, &page.Usages[0], m)), err)
+	if err == nil {
+		w.searchedAt, w.successors = now, successors
+	}
+	return err
+}
+
+// moveFollowing points an application's subscriptions for messages that follow at its current deployment.
+func (d *Dispatcher) moveFollowing(ctx context.Context, name string) error {
+	c, err := d.catalog.load(ctx, d.backend)
+	if err != nil {
+		return err
+	}
+	for _, m := range c.membersWith(wire.FollowDeployment) {
+		if m.app.Name == name {
+			return d.follow(ctx, c, m, nil)
+		}
+	}
+	return nil
+}
+
 // withoutRoute returns the subscriptions for messages that follow whose route the current deployment lacks. They would keep the code
 // that they push to from ever retiring.
 func (m member) withoutRoute() []*Subscription {

@@ -1,10 +1,14 @@
 package push
 
 import (
+	"context"
+	"errors"
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
+	"tercet.dev/tercet/raft/nodetest"
 	"tercet.dev/tercet/server/internal/application"
 	"tercet.dev/tercet/server/wire"
 )
@@ -100,6 +104,53 @@ func TestApplicationsShareMessagesThatFollow(t *testing.T) {
 	_, c := r.following()
 	if roster := application.Roster(c.records, "t", "h"); roster.Statuses["shop1"] == 0 {
 		t.Errorf("audit is owed the pinned messages of shop: %+v", roster)
+	}
+}
+
+// otherCellDown is a first cell that gets no answer from the second.
+type otherCellDown struct{ singleCell }
+
+func (otherCellDown) AskOtherLeaders(context.Context, string, []byte) ([][]byte, error) {
+	return nil, errors.New("cell 2 is down")
+}
+
+func TestMessagesFollowWhileAnotherCellIsDown(t *testing.T) {
+	t.Parallel()
+	node := nodetest.Start(t, 1)[0]
+	r := newRigWith(t, node, node, loopback, func(o *Options) { o.Cells = otherCellDown{singleCell{node}} })
+	for _, id := range []string{"v1", "v2"} {
+		app := newEndpointServer(t)
+		r.roll("shop", id, app.URL, "g")
+		_, _ = r.d.retirer.pass(t.Context()) // it reports the other cell
+		r.publish("t", id, wire.HeaderRouting, "follow")
+		p := app.next()
+		r.ack(p)
+		p.reply(http.StatusOK)
+	}
+}
+
+func TestSubscriptionThatFollowsStaysAndMovesWithApply(t *testing.T) {
+	r, old, current := newRig(t), newEndpointServer(t), newEndpointServer(t)
+	r.roll("shop", "v1", old.URL, "g")
+	r.publish("t", "m", wire.HeaderRouting, "follow")
+	p := old.next()
+	r.ack(p)
+	p.reply(http.StatusOK)
+	r.settled()
+	r.following()
+	r.advance(time.Hour)
+	if urls, _ := r.following(); urls["g"] != old.URL {
+		t.Fatalf("after a quiet hour: %v", urls)
+	}
+
+	r.d.retirer.mu.Lock() // no pass runs
+	defer r.d.retirer.mu.Unlock()
+	r.roll("shop", "v2", current.URL, "g")
+	if err := r.RecordApplication(t.Context(), manifestOf("shop", "v2", current.URL, "g"), false); err != nil { // the last step of apply --prune
+		t.Fatal(err)
+	}
+	if s, err := find(t.Context(), r.node, SubscriptionID("t", "g", wire.FollowDeployment)); s == nil || s.URL != current.URL {
+		t.Errorf("after apply: %+v, %v", s, err)
 	}
 }
 

@@ -56,6 +56,14 @@ type watch struct {
 	changedAt int64
 }
 
+// news identifies a deployment's successors, and reports whether they have changed or it has published since the last search.
+func (w *watch) news(subs []*Subscription, publishedAt int64) (successors uint64, _ bool) {
+	for _, s := range subs {
+		successors += s.Revision
+	}
+	return successors, successors > 0 && (successors != w.successors || publishedAt >= w.searchedAt-askTimeout.Milliseconds())
+}
+
 func needsRetirer(r *application.Record) bool {
 	return r.PartialUntil > 0 || slices.ContainsFunc(r.Deployments, func(d *application.Deployment) bool { return d.ID != "" })
 }
@@ -76,9 +84,9 @@ func (r *retirer) pass(ctx context.Context) (next time.Duration, _ error) {
 	}
 	c, followErr := r.adoptFollowed(ctx, c, term)
 	pruned := slices.DeleteFunc(c.members(), func(m member) bool { return m.state() == wire.DeploymentActive })
-	page, err := r.d.inventory(ctx, false, idsOf(pruned)...)
-	if err != nil {
-		return 0, err
+	page, missed := r.d.inventory(ctx, false, idsOf(pruned)...)
+	if page == nil {
+		return 0, missed
 	}
 	watches := map[pruning]*watch{}
 	for i, m := range pruned {
@@ -86,6 +94,13 @@ func (r *retirer) pass(ctx context.Context) (next time.Duration, _ error) {
 		watches[key] = r.watches[key]
 		if watches[key] == nil || term != r.term {
 			watches[key] = &watch{searchedAt: -searchEvery, changedAt: page.Now}
+		}
+		if m.Follows() && len(c.successors(m)) > 0 {
+			err = cmp.Or(err, r.keepFollowing(ctx, c, m, watches[key], page.Now, page.Usages[i].Idle))
+			continue
+		}
+		if missed != nil { // nothing retires on a partial inventory
+			continue
 		}
 		wait, failed := r.examine(ctx, c, m, watches[key], page.Now, page.Usages[i].Idle)
 		err = cmp.Or(err, failed)
@@ -102,7 +117,7 @@ func (r *retirer) pass(ctx context.Context) (next time.Duration, _ error) {
 			}))
 		}
 	}
-	return next, cmp.Or(err, followErr)
+	return next, cmp.Or(err, missed, followErr)
 }
 
 // examine takes the next step for one pruned deployment, which has published nothing for idle milliseconds.
@@ -110,11 +125,7 @@ func (r *retirer) examine(ctx context.Context, c *catalog, m member, w *watch, n
 	if gone := m.withoutRoute(); len(gone) > 0 {
 		return stopMin, r.d.deleteRetiring(ctx, gone)
 	}
-	var successors uint64
-	for _, s := range c.successors(m) {
-		successors += s.Revision
-	}
-	news := successors > 0 && (successors != w.successors || now-idle >= w.searchedAt-askTimeout.Milliseconds())
+	successors, news := w.news(c.successors(m), now-idle)
 	if len(m.subs) == 0 && m.RetiredAt > 0 && !news && now-w.searchedAt < searchEvery {
 		return 0, nil
 	}

@@ -52,10 +52,14 @@ func newRigOf(t *testing.T, node *raft.Node, allow []netip.Prefix) *rig {
 	return newRigWith(t, node, node, allow)
 }
 
-func newRigWith(t *testing.T, node *raft.Node, backend Backend, allow []netip.Prefix) *rig {
+func newRigWith(t *testing.T, node *raft.Node, backend Backend, allow []netip.Prefix, adjust ...func(*Options)) *rig {
 	t.Helper()
 	log := hclog.New(&hclog.LoggerOptions{Output: logWriter{t}, Level: hclog.Warn})
-	d, err := New(Options{Backend: backend, Allow: allow, Version: "test", Logger: log})
+	o := Options{Backend: backend, Allow: allow, Version: "test", Logger: log}
+	for _, f := range adjust {
+		f(&o)
+	}
+	d, err := New(o)
 	if err != nil {
 		t.Fatal(err)
 	}

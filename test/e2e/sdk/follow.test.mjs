@@ -138,7 +138,7 @@ for (const type of ["queue/v2beta", "queue/v1beta"]) {
     await advance(node, 60);
     await acknowledged(topic, 4);
 
-    await advance(node, 3600); // the subscription for what follows retires
+    await advance(node, 3600); // the other deployment retires
     await queueOf(second).send(topic, "late");
     await acknowledged(topic, 5);
     assert.deepEqual(runs, [`${first} ran early`, `${first} ran pinned`, `${second} ran followed`, `${first} ran rolled back`, `${first} ran late`]);
