@@ -177,6 +177,17 @@ func TestSearchCountsWhatItCannotRead(t *testing.T) {
 }
 
 // No test runs a worker of Resque, so these are the keys that its source code writes.
+func TestSearchGoesOnWhenAWorkerExits(t *testing.T) {
+	r := newJobRig(t)
+	r.script(testedSidekiq + "sadd processes gone\n")
+	r.do("rpush", "queue:a", deadJob("first", ""), deadJob("second", ""))
+	next := r.step(JobsPath + "?queue=queue:a&limit=1").Next
+	r.do("srem", "processes", "gone")
+	if page := r.step(JobsPath + "?queue=queue:a&cursor=" + url.QueryEscape(next)); len(page.Jobs) != 1 || page.Jobs[0].ID != "second" {
+		t.Errorf("the second page is %+v", page)
+	}
+}
+
 func TestJobsOfResque(t *testing.T) {
 	r := newJobRig(t)
 	r.script(resqueQueue + `
@@ -185,7 +196,7 @@ func TestJobsOfResque(t *testing.T) {
 	failure := `{"failed_at":"2027/01/15 08:00:00 UTC","payload":{"class":"Fail","args":[1]},"exception":"IOError","error":"no","backtrace":["a","b"],"queue":"mail"}`
 	r.do("rpush", "resque:failed", strings.Replace(failure, "mail", "other", 1), failure)
 	jobs, counts := r.find("queue=resque:queue:mail")
-	if len(jobs) != 3 || counts.Unreadable != 0 || jobs[1].Name != "Run" || jobs[1].StartedAt.Unix() != noon.Unix()-30 || jobs[2].State != wire.JobWaiting {
+	if len(jobs) != 3 || counts.Unreadable != 0 || jobs[2].Name != "Run" || jobs[2].StartedAt.Unix() != noon.Unix()-30 || jobs[1].State != wire.JobWaiting {
 		t.Fatalf("%+v %+v", jobs, counts)
 	}
 	shown, _ := r.find("queue=resque:queue:mail&id=" + jobs[0].ID)

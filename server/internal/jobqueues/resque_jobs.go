@@ -38,18 +38,20 @@ func resqueSources(k *keys, root, key string) []source {
 		{state: wire.JobFailed, key: root + "failed", shape: listFromLeft, read: run("")},
 		{state: wire.JobFailed, key: root + name + "_failed", shape: listFromLeft, read: run(", " + literal(name+"_failed"))},
 	}
-	workers, _ := k.members(root + "workers")
-	slices.Sort(workers)
-	for _, worker := range workers {
-		sources = append(sources, source{state: wire.JobRunning, key: root + "worker:" + worker, shape: oneString, read: run("")})
-	}
-	return append(sources, source{state: wire.JobWaiting, key: key, shape: listFromRight, read: func(e element) (*record, error) {
+	sources = append(sources, source{state: wire.JobWaiting, key: key, shape: listFromRight, read: func(e element) (*record, error) {
 		var j resqueJob
 		if json.Unmarshal([]byte(e.text), &j) != nil || !j.valid() {
 			return nil, errUnreadable
 		}
 		return j.record(e.text), nil
 	}})
+	// These come last, because a cursor counts the sources, and workers come and go.
+	workers, _ := k.members(root + "workers")
+	slices.Sort(workers)
+	for _, worker := range workers {
+		sources = append(sources, source{state: wire.JobRunning, key: root + "worker:" + worker, shape: oneString, read: run("")})
+	}
+	return sources
 }
 
 // record gives the job, which has no ID, a hash of its stored text.

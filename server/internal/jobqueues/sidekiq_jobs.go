@@ -27,6 +27,15 @@ func sidekiqSources(k *keys, root, key string) []source {
 		}}
 	}
 	sources := []source{{state: wire.JobFailed, key: root + "dead", shape: highestScoreFirst, read: func(e element) (*record, error) { return parse(e.text) }}}
+	sources = append(sources, delayed(delayedSet{root + "retry", 1}), delayed(delayedSet{root + "schedule", 1}))
+	if !isQueue {
+		return slices.DeleteFunc(sources, func(s source) bool { return s.key != key })
+	}
+	sources = append(sources, source{state: wire.JobWaiting, key: key, shape: listFromLeft, read: func(e element) (*record, error) {
+		r, _, err := parseSidekiqRecord(e.text)
+		return r, err
+	}})
+	// These come last, because a cursor counts the sources, and processes come and go.
 	processes, _ := k.members(root + "processes")
 	slices.Sort(processes)
 	for _, process := range processes {
@@ -41,14 +50,7 @@ func sidekiqSources(k *keys, root, key string) []source {
 			})})
 		}
 	}
-	sources = append(sources, delayed(delayedSet{root + "retry", 1}), delayed(delayedSet{root + "schedule", 1}))
-	if !isQueue {
-		return slices.DeleteFunc(sources, func(s source) bool { return s.key != key })
-	}
-	return append(sources, source{state: wire.JobWaiting, key: key, shape: listFromLeft, read: func(e element) (*record, error) {
-		r, _, err := parseSidekiqRecord(e.text)
-		return r, err
-	}})
+	return sources
 }
 
 // parseSidekiqWork returns the job that a thread runs. It is an object, or a string with one.
