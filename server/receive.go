@@ -101,7 +101,8 @@ func parseReceive(h http.Header, byID bool) (d receiveOptions, e *errs.Error) {
 	if e != nil {
 		return d, e
 	}
-	if d.ahead = ahead == 1; d.ahead && d.wait > 0 {
+	d.ahead = ahead == 1
+	if d.ahead && d.wait > 0 {
 		return d, errs.New(errs.InvalidHeader, "%s cannot be used with %s", wire.HeaderWait, wire.HeaderReceiveAhead)
 	}
 	switch value, present, e := singleHeader(h, wire.HeaderCursorFallback); {

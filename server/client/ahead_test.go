@@ -95,7 +95,8 @@ func blockWithBuffer(t *testing.T, c *client.Client, ids []string) (blocker int,
 	stop = consume(t, c, "t", client.ConsumeOptions{}, func(ctx context.Context, d *client.Delivery) error {
 		i, _ := strconv.Atoi(string(d.Body))
 		started <- i
-		if seen[i] = true; once || seen[i+1] {
+		seen[i] = true
+		if once || seen[i+1] {
 			return nil
 		}
 		if s, err := c.Status(ctx, "t", ids[min(i+1, len(ids)-1)], "g"); err == nil && s.State == "leased" {
@@ -107,7 +108,8 @@ func blockWithBuffer(t *testing.T, c *client.Client, ids []string) (blocker int,
 	})
 	release = sync.OnceFunc(func() { close(released) })
 	t.Cleanup(release)
-	if blocker = <-blocked; blocker == len(ids)-1 {
+	blocker = <-blocked
+	if blocker == len(ids)-1 {
 		t.Fatal("the consumer has never received ahead")
 	}
 	return blocker, release, stop, started
