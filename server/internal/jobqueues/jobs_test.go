@@ -179,9 +179,9 @@ func TestSearchCountsWhatItCannotRead(t *testing.T) {
 // No test runs a worker of Resque, so these are the keys that its source code writes.
 func TestSearchGoesOnWhenAWorkerExits(t *testing.T) {
 	r := newJobRig(t)
-	r.script(testedSidekiq + "sadd processes gone\n")
+	r.script(testedSidekiq + "sadd processes gone\nsadd queues a\nzadd dead 1 " + deadJob("dead", ""))
 	r.do("rpush", "queue:a", deadJob("first", ""), deadJob("second", ""))
-	next := r.step(JobsPath + "?queue=queue:a&limit=1").Next
+	next := r.step(JobsPath + "?queue=queue:a&limit=2").Next
 	r.do("srem", "processes", "gone")
 	if page := r.step(JobsPath + "?queue=queue:a&cursor=" + url.QueryEscape(next)); len(page.Jobs) != 1 || page.Jobs[0].ID != "second" {
 		t.Errorf("the second page is %+v", page)
