@@ -29,7 +29,7 @@ import type { Delivery, Group, Poll, Received } from "./receive.js";
 import { CULPRIT_FROM, CULPRIT_REASON, mayRunTogether, postponeSeconds } from "./suspects.js";
 
 const REJECTED = ["unauthorized", "forbidden", "invalid_name", "invalid_header"];
-/** The receives that a group with a backlog has in flight. */
+/** The receives that a group with a backlog has in flight. Only full batches for the buffer go beyond that. */
 const RECEIVES_MAX = 2;
 /** The least time between two polls that return no messages. */
 const POLL_INTERVAL_MS = 250;
@@ -224,13 +224,13 @@ export class Scheduler {
     let room = Math.min(this.free + size - this.waiting.length, 2 * (this.slots + size) - this.jobs.size) - requested;
     // The slots that a poll has reserved would not be free for the buffer.
     const ready = this.sources.filter((s) => {
-      const most = Math.min(RECEIVES_MAX, s.limit, this.slots); // one slot keeps the messages' order
-      return s.backlog && s.ahead.allowed() && !s.pause && s.polls === 0 && s.receives < most;
+      const inOrder = s.limit === 1 || this.slots === 1; // two receives could overtake each other
+      return s.backlog && s.ahead.allowed() && !s.pause && s.polls === 0 && !(inOrder && s.receives > 0);
     });
     ready.forEach((source, i) => {
       const own = source.limit + source.ahead.size() - source.used - source.ahead.requested;
       const count = Math.min(Math.ceil(room / (ready.length - i)), own, BATCH_MAX);
-      if (count <= 0) return;
+      if (count < (source.receives < RECEIVES_MAX ? 1 : BATCH_MAX)) return;
       room -= count;
       this.endTurn(source);
       void this.receiveAhead(source, count);

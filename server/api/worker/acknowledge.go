@@ -7,7 +7,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// acknowledgementsMax bounds a worker's acknowledgement requests in flight.
+// acknowledgementsMax is the number of acknowledgement requests in flight beyond which only a full one is sent.
 const acknowledgementsMax = 2
 
 // An acknowledger makes one request for the messages that finish while earlier requests are in flight.
@@ -26,11 +26,11 @@ func (a *acknowledger) add(ctx context.Context, receipt string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.receipts = append(a.receipts, receipt)
-	if a.senders >= acknowledgementsMax+a.w.Concurrency/limits.ReceiveBatchMax {
+	if a.senders >= acknowledgementsMax && len(a.receipts)%limits.ReceiveBatchMax != 0 {
 		return
 	}
 	a.senders++
-	for len(a.receipts) > 0 {
+	for len(a.receipts) > 0 && (a.senders <= acknowledgementsMax || len(a.receipts) >= limits.ReceiveBatchMax) {
 		a.mu.Unlock()
 		letHandlersFinish()
 		a.mu.Lock()

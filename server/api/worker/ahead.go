@@ -18,8 +18,6 @@ const (
 	quickMax = 25 * time.Millisecond
 	// window is the time whose quick jobs give the size of the buffer.
 	window = 10 * time.Millisecond
-	// aheadReceivesMax bounds the receives in flight. A worker with one slot has one, and so keeps the messages' order.
-	aheadReceivesMax = 3
 )
 
 // completions counts the quick jobs that have just finished.
@@ -84,7 +82,8 @@ func (r *run) receiveAhead(ctx, handlers context.Context) error {
 			r.returnAll(ctx, buffer[0].messages)
 			waiting, buffer, invited = waiting-len(buffer[0].messages), buffer[1:], false
 		}
-		for size := r.quick.recent(); invited && size > 0 && ctx.Err() == nil && receives < min(aheadReceivesMax, r.Concurrency); {
+		// A worker with one slot has one receive in flight, and so keeps the messages' order.
+		for size := r.quick.recent(); invited && size > 0 && ctx.Err() == nil && (receives == 0 || r.Concurrency > 1); {
 			// The acknowledgements may fall behind by one round.
 			room := min(r.busy.free()+size-waiting, 2*(r.Concurrency+size)-int(r.leased.Load())) - requested
 			n := min(room, limits.ReceiveBatchMax)

@@ -1806,7 +1806,7 @@ function failureOf({ message }, failures) {
 //
 // A worker holds one suspect at a time, beside its other jobs. It hands back further ones with a delay.
 const REJECTED = ["unauthorized", "forbidden", "invalid_name", "invalid_header"];
-/** The receives that a group with a backlog has in flight. */
+/** The receives that a group with a backlog has in flight. Only full batches for the buffer go beyond that. */
 const RECEIVES_MAX = 2;
 /** The least time between two polls that return no messages. */
 const POLL_INTERVAL_MS = 250;
@@ -1973,13 +1973,13 @@ class Scheduler {
         let room = Math.min(this.free + size - this.waiting.length, 2 * (this.slots + size) - this.jobs.size) - requested;
         // The slots that a poll has reserved would not be free for the buffer.
         const ready = this.sources.filter((s) => {
-            const most = Math.min(RECEIVES_MAX, s.limit, this.slots); // one slot keeps the messages' order
-            return s.backlog && s.ahead.allowed() && !s.pause && s.polls === 0 && s.receives < most;
+            const inOrder = s.limit === 1 || this.slots === 1; // two receives could overtake each other
+            return s.backlog && s.ahead.allowed() && !s.pause && s.polls === 0 && !(inOrder && s.receives > 0);
         });
         ready.forEach((source, i) => {
             const own = source.limit + source.ahead.size() - source.used - source.ahead.requested;
             const count = Math.min(Math.ceil(room / (ready.length - i)), own, BATCH_MAX);
-            if (count <= 0)
+            if (count < (source.receives < RECEIVES_MAX ? 1 : BATCH_MAX))
                 return;
             room -= count;
             this.endTurn(source);
