@@ -31,6 +31,8 @@ type program struct {
 	parsesJSON bool
 	// cancels is set if a running handler can be cancelled, which ends its request.
 	cancels bool
+	// noBuffer is set if it never receives ahead.
+	noBuffer bool
 	// previewByOption is set if the preview's name is an option, for which empty means production.
 	previewByOption bool
 	// plainSDK is set for the unmodified SDK, which neither retries nor reads TERCET_CA.
@@ -56,6 +58,9 @@ var scenarios = []scenario{
 	{"one-suspect", oneSuspect},
 	{"bad-responses", badResponses},
 	{"long-handler", longHandler},
+	{"cancelled-in-buffer", cancelledInBuffer},
+	{"buffer-behind-slow-job", bufferBehindSlowJob},
+	{"buffer-at-stop", bufferAtStop},
 	{"lost-lease", lostLease},
 	{"cancelled-job", cancelledJob},
 	{"snoozed-job", snoozedJob},

@@ -14,7 +14,7 @@ import (
 // Without a fault, each message is handled once, whichever deployment sent it.
 func drain(r *rig) {
 	r.intercept(func(q *request) {
-		if wait, _ := strconv.Atoi(q.Header.Get(wire.HeaderWait)); q.op == opReceive && wait < 1 {
+		if wait, _ := strconv.Atoi(q.Header.Get(wire.HeaderWait)); q.op == opReceive && wait < 1 && q.Header.Get(wire.HeaderReceiveAhead) == "" {
 			r.Error("a receive is no long poll")
 		}
 		if name := q.Header.Get("Tercet-Worker"); q.op == opReceive && !regexp.MustCompile(`^[\w.-]+/\d+$`).MatchString(name) {
@@ -46,6 +46,7 @@ func drain(r *rig) {
 // A worker uses all its handlers, and leases no message for which none is idle.
 func concurrency(r *rig) {
 	const limit, all = 3, 8
+	r.setGroup(api.Settings{"maxDeliveries": 4}) // too few for a buffer
 	for n := range all {
 		r.publish(n)
 	}

@@ -30,6 +30,7 @@ done`
 func init() {
 	implementations["exec"] = func(t testing.TB) program {
 		return program{
+			noBuffer: true,
 			env: []string{
 				"CONTRACT_TERCET=" + harness.Binary(t), "CONTRACT_TEST=" + testBinary(t),
 				"TERCET_SERVER=" + harness.FreeAddr(t), // TERCET_URL overrides it

@@ -25,7 +25,7 @@ func init() {
 			}
 			if kind == "sync" {
 				p.only = []string{"long-handler", "lost-lease", "concurrency", "failures", "shutdown-timeout", "retried-send", "silent-send",
-					"silent-acknowledgement", "first-request-wins", "slow-node", "snoozed-job"}
+					"silent-acknowledgement", "first-request-wins", "slow-node", "snoozed-job", "buffer-behind-slow-job"}
 			}
 			return p
 		}

@@ -68,16 +68,15 @@ type batch struct {
 }
 
 // receiveAhead runs jobs from a buffer. It returns once that is empty, and the node's invitation or the quick jobs have ended.
-func (r *run) receiveAhead(ctx, handlers context.Context) error {
+func (r *run) receiveAhead(ctx, handlers context.Context) (invited bool, failure error) {
 	var (
 		buffer                       []batch
-		failure                      error
 		receives, requested, waiting int
-		invited, arrived             = true, make(chan batch)
+		arrived                      = make(chan batch)
 		expiry                       = time.NewTimer(limits.BufferedMax)
 	)
 	defer expiry.Stop()
-	for {
+	for invited = true; ; {
 		for len(buffer) > 0 && (ctx.Err() != nil || time.Since(buffer[0].askedAt) >= limits.BufferedMax) {
 			r.returnAll(ctx, buffer[0].messages)
 			waiting, buffer, invited = waiting-len(buffer[0].messages), buffer[1:], false
@@ -94,7 +93,7 @@ func (r *run) receiveAhead(ctx, handlers context.Context) error {
 			go func() { arrived <- r.poll(ctx, n, true) }()
 		}
 		if receives+waiting == 0 {
-			return failure
+			return invited, failure
 		}
 		var slot slots
 		var expired <-chan time.Time

@@ -136,7 +136,7 @@ func letHandlersFinish() { runtime.Gosched() }
 // receive polls for messages and starts them. handlers is the context of their handlers.
 func (r *run) receive(ctx, handlers context.Context) error {
 	var refusedAt time.Time
-	for connected := false; ; {
+	for connected, invited := false, false; ; {
 		// A slot is free once its handler returns, so a receive overlaps the acknowledgements, unless those fall behind.
 		for int(r.leased.Load()) >= 2*r.Concurrency && ctx.Err() == nil {
 			r.pause(ctx, time.Now().Add(pollWait))
@@ -148,19 +148,23 @@ func (r *run) receive(ctx, handlers context.Context) error {
 		}
 		next := time.Now().Add(pollInterval)
 		leave := r.Client.Leaver()
-		b := r.poll(ctx, free, false)
-		err := b.err
-		connected = connected || err == nil
-		r.leased.Add(int64(len(b.messages)))
-		r.start(ctx, handlers, b.messages)
-		r.busy.release(free - len(b.messages))
-		if b.moreAhead && r.ReceiveAhead {
-			err = r.receiveAhead(ctx, handlers)
+		var err error
+		hasBacklog := invited && r.quick.recent() > 0
+		if hasBacklog {
+			r.busy.release(free)
+			invited, err = r.receiveAhead(ctx, handlers)
+		} else {
+			b := r.poll(ctx, free, false)
+			hasBacklog, invited, err = len(b.messages) > 0, b.moreAhead && r.ReceiveAhead, b.err
+			r.leased.Add(int64(len(b.messages)))
+			r.start(ctx, handlers, b.messages)
+			r.busy.release(free - len(b.messages))
 		}
+		connected = connected || err == nil
 		switch {
 		case ctx.Err() != nil:
 			return nil
-		case err == nil && len(b.messages) > 0:
+		case err == nil && hasBacklog:
 			continue
 		case err == nil || hasCode(err, errs.ConcurrencyLimit, errs.UnsettledLimit, errs.Paused):
 			r.pause(ctx, next)

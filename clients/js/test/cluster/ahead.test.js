@@ -81,44 +81,6 @@ for (const [settings, receiveAhead] of [[{}, true], [{}, undefined], [{ fair: tr
   });
 }
 
-/** Runs a worker with one slot on its defaults, until a job has the next in the buffer. That job runs until `release`. */
-async function blockWithBuffer(t) {
-  const jobs = await declared();
-  const ids = (await jobs.sendBatch(batchOf(1000))).map(({ messageId }) => messageId);
-  const [released, blocked, started] = [Promise.withResolvers(), Promise.withResolvers(), new Set()];
-  const stateOf = async (n) => (await jobs.status(ids[n], "g")).state;
-  let blocking = true;
-  t.after(released.resolve);
-  startWorker(t, [jobs.handler("g", async (n) => {
-    started.add(n);
-    if (n === 999) return blocked.reject(new Error("the worker has never received ahead"));
-    if (!blocking || n % 20 < 19 || started.has(n + 1) || (await stateOf(n + 1)) !== "leased") return;
-    blocking = false;
-    blocked.resolve(n + 1);
-    await released.promise;
-  })], { concurrency: 1 });
-  const next = await blocked.promise;
-  return { jobs, next, id: ids[next], started, stateOf, release: released.resolve };
-}
-
-test("a job that is put back from the buffer keeps its place, and has had no delivery", async (t) => {
-  const { jobs, next, stateOf, release } = await blockWithBuffer(t);
-  await until(async () => (await stateOf(next)) === "ready");
-  const counts = new Map();
-  startWorker(t, [jobs.handler("g", (n, { deliveryCount }) => void counts.set(n, deliveryCount))], { concurrency: 1, receiveAhead: false });
-  await until(() => counts.has(next));
-  assert([...counts.keys()].indexOf(next) < 200 && counts.get(next) === 1, JSON.stringify([...counts]));
-  release();
-});
-
-test("a cancelled job does not start from the buffer", async (t) => {
-  const { jobs, next, id, started, release } = await blockWithBuffer(t);
-  await jobs.cancel(id, "g");
-  release();
-  await until(async () => (await groupOf(jobs)).depth === 0);
-  assert(started.size === 999 && !started.has(next));
-});
-
 test("behind a slow job, it hands its buffer to an idle worker without using up a delivery", async (t) => {
   const jobs = await declared({ maxDeliveries: 1 });
   await jobs.sendBatch(batchOf(600));

@@ -7,6 +7,9 @@ message, which gets the next free slot.
 That message must not wait for a long job while another worker is idle. So a busy worker
 ends those polls, and hands back the messages that still wait a little later. Its idle
 handlers then wait for a slot like those with a backlog, until a slot is left over.
+
+While its jobs are quick and the node invites it, a handler receives a batch ahead, and
+starts it as slots come free. What has no slot in time is put back.
 """
 
 import math
@@ -14,6 +17,7 @@ import ssl
 import threading
 import time
 
+from .ahead import BUFFERED_SECONDS_MAX
 from .client import BATCH_MAX, REJECTED, THROTTLED, TercetError, client, log
 from .jobs import Jobs
 from .message import Delivery
@@ -29,10 +33,12 @@ CHECK_SECONDS = 0.1
 
 
 class Consumer:
-    def __init__(self, jobs: Jobs, rivals: int, stopping: threading.Event) -> None:
+    def __init__(
+        self, jobs: Jobs, rivals: int, stopping: threading.Event, receive_ahead: bool
+    ) -> None:
         self.jobs, self.slots = jobs, jobs.slots
         self.rivals = rivals  # the other handlers that compete for the worker's slots
-        self.stopping = stopping
+        self.stopping, self.receive_ahead = stopping, receive_ahead
         self.poller = Poller(jobs.handler, jobs.hand_back)
         self.connected = False
         self.failure = ""  # why it is not connected
@@ -46,7 +52,10 @@ class Consumer:
     def receive(self) -> None:
         """Lease messages until the worker stops, or raise a fatal error."""
         while room := min(self.jobs.wait_for_room(), BATCH_MAX):
-            self._receive_once(room)
+            if not self._ahead_count():
+                self._receive_once(room)
+            while count := self._ahead_count():
+                self._receive_ahead(count)
 
     def end_poll_if_busy(self) -> None:
         if self.slots.busy and self.polls_without_slot and self.connected:
@@ -63,6 +72,34 @@ class Consumer:
             self._fill_slots(room, 0)
         else:
             self.stopping.wait(CHECK_SECONDS)
+
+    def _ahead_count(self) -> int:
+        invited = self.receive_ahead and self.poller.more_ahead
+        if not invited or self.stopping.is_set() or self.jobs.acknowledgements_lag():
+            return 0
+        return self.jobs.pace.batch_size()
+
+    def _receive_ahead(self, count: int) -> None:
+        start_by = time.monotonic() + BUFFERED_SECONDS_MAX
+        batch, _ = self._poll(count, 0, ahead=True)
+        # After a slow receive, those that need not wait are like any other messages.
+        while batch and (slots := self._take_slots(len(batch), start_by)):
+            starting, batch = batch[:slots], batch[slots:]
+            self.jobs.add(starting)
+            self.jobs.start(starting)
+            if time.monotonic() >= start_by:
+                break
+        if batch:
+            self.poller.more_ahead = False
+            self.jobs.leases.put_back(batch)
+
+    def _take_slots(self, most: int, deadline: float) -> int:
+        room = min(self.jobs.wait_to_start(deadline), most)
+        if not room:
+            return 0
+        request = self.slots.request()
+        request.wait(max(deadline - time.monotonic(), 0))
+        return 0 if self.slots.withdraw(request) else 1 + self.slots.reserve(room - 1)
 
     def _long_wait(self) -> int:
         """A short poll soon tells the health check about a connection."""
@@ -111,7 +148,9 @@ class Consumer:
         withdrawn = self.slots.withdraw(request)
         return not withdrawn and not self.stopping.is_set()
 
-    def _poll(self, most: int, wait: int) -> tuple[list[Delivery], float]:
+    def _poll(
+        self, most: int, wait: int, ahead: bool = False
+    ) -> tuple[list[Delivery], float]:
         """Return messages, and the time of the next poll if there are none."""
         nodes, began = client().nodes, time.monotonic()
         node = nodes.in_use
@@ -120,7 +159,7 @@ class Consumer:
             node = next(untried, node)
             self.tried.add(node)
         try:
-            batch = self.poller.poll(node, most, wait)
+            batch = self.poller.poll(node, most, wait, ahead)
         except TercetError as error:
             if self.stopping.is_set():
                 return [], began

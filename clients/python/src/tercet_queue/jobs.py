@@ -16,7 +16,8 @@ from concurrent.futures import ThreadPoolExecutor
 from vercel.queue import RetryAfter
 
 from . import django_connections
-from .client import log
+from .ahead import Pace
+from .client import BATCH_MAX, log
 from .failure import FinalError, Snooze
 from .handler import STUCK_SECONDS, Handler, on_loop
 from .leases import REJECT, Leases
@@ -64,6 +65,7 @@ class Jobs:
         self.abandoned: set[Delivery] = set()  # running, but no longer ours to settle
         self.succeeded: list[Delivery] = []
         self.settling = 0
+        self.pace = Pace(concurrency)
         self.stopping = False
 
     def count(self) -> int:
@@ -79,6 +81,20 @@ class Jobs:
                     return room
                 self.changed.wait()
             return 0
+
+    def acknowledgements_lag(self) -> bool:
+        return self.settling > self.concurrency + 2 * BATCH_MAX
+
+    def wait_to_start(self, deadline: float) -> int:
+        """Return how many more jobs may run, or 0 at the deadline or after `stop`."""
+
+        def room() -> int:
+            return self.concurrency - len(self.unstarted) - len(self.running)
+
+        with self.changed:
+            timeout = deadline - time.monotonic()
+            self.changed.wait_for(lambda: self.stopping or room() > 0, timeout)
+            return 0 if self.stopping else max(room(), 0)
 
     def admit(self, delivery: Delivery) -> bool:
         """Return whether a received message may run. If not, end its lease."""
@@ -228,14 +244,14 @@ class Jobs:
 
     def _end(self, delivery: Delivery, error: BaseException | None) -> None:
         with self.changed:
-            del self.running[delivery]
+            self.pace.add(time.monotonic() - self.running.pop(delivery))
             self.slots.release(1)
+            self.changed.notify()
             if delivery in self.timed_out:
                 self.timed_out.remove(delivery)
                 error = self.handler.timeout_error()
             if delivery in self.abandoned:
                 self.abandoned.remove(delivery)
-                self.changed.notify()
             elif delivery.cancelled == CANCELLED:  # this frees its key, without a retry
                 self._settle(self.leases.release, delivery, 0, "")
             elif isinstance(error, Snooze):

@@ -94,6 +94,13 @@ class Leases:
         if not done:
             self.release(delivery, 0, "")
 
+    def put_back(self, batch: list[Delivery]) -> None:
+        """Return messages that were received ahead. They keep their place."""
+        try:
+            self._set_timeout(batch, 0, release=True, headers={"Tercet-Unstarted": "1"})
+        except TercetError as error:
+            log.warning("cannot return %d messages: %s", len(batch), error)
+
     def hand_off(self, delivery: Delivery, delay: int = 0) -> bool:
         """Release a message without using a delivery. The gateway cannot do that.
 

@@ -22,6 +22,7 @@ from .message import Delivery
 from .nodes import Node
 from .suspects import SUSPECT_FROM
 
+RECEIVE_AHEAD = "Tercet-Receive-Ahead"
 RESPONSE_SECONDS = 0.25  # a younger poll is likely to be leasing messages
 CLOSE_SECONDS = 2  # for the polls that were left, whose nodes may never respond
 
@@ -48,16 +49,27 @@ class Poller:
         if beside := _groups_beside(handler):
             self.headers["Tercet-Worker-Groups"] = ",".join(beside)
         self.on_late = on_late  # gets what a poll that was left still brings
+        self.more_ahead = False  # the last response has invited it to receive ahead
         self.connection = _Connection()
         self.readers: list[threading.Thread] = []  # of those polls
 
-    def poll(self, node: Node, most: int, wait: int) -> list[Delivery] | None:
+    def poll(
+        self, node: Node, most: int, wait: int, ahead: bool = False
+    ) -> list[Delivery] | None:
         """Return None if the poll is interrupted, or its node is left."""
         if self.connection.ended:
             self.connection.http.close()
             self.connection = _Connection()
         cluster, connection = client(), self.connection
         headers = {"Tercet-Wait-Seconds": str(wait), "Vqs-Max-Messages": str(most)}
+        if ahead:
+            headers[RECEIVE_AHEAD] = "1"
+        self.more_ahead = False
+
+        def read(response: httpx2.Response) -> list[Delivery]:
+            batch = _deliveries(response)
+            self.more_ahead = RECEIVE_AHEAD in response.headers
+            return batch
 
         def send(url: str) -> httpx2.Response:
             return connection.post(url + self.path, self.headers | headers, wait)
@@ -68,7 +80,7 @@ class Poller:
         if outcome is not None and connection.ended:
             return _what_arrived(outcome) or None
         if outcome is not None:
-            return cluster.result(node, partial(response_of, outcome), _deliveries)
+            return cluster.result(node, partial(response_of, outcome), read)
         connection.end()
         self.connection = _Connection()
         reader = threading.Thread(

@@ -40,6 +40,7 @@ def run(
     cleanup: Callable[[], object] = lambda: None,
     outbox: object = None,
     outbox_interval: float = POLL_SECONDS,
+    receive_ahead: bool = True,
 ) -> None:
     """Handle messages until a signal, and then exit the process.
 
@@ -48,6 +49,7 @@ def run(
     `cleanup` is called after each synchronous handler, in its thread.
     With `outbox`, a database as for `flush_outbox`, the worker also relays its rows.
     It looks for them every `outbox_interval` seconds.
+    With `receive_ahead`, it buffers quick jobs in groups where that cannot matter.
     """
     if concurrency is not None and not (type(concurrency) is int and concurrency > 0):
         raise ValueError("concurrency must be a positive integer")
@@ -64,7 +66,12 @@ def run(
 
     async def serve() -> int:
         worker = _Worker(
-            concurrency, shutdown_timeout, cleanup, outbox, outbox_interval
+            concurrency,
+            shutdown_timeout,
+            cleanup,
+            outbox,
+            outbox_interval,
+            receive_ahead,
         )
         if health_port is not None:
             serve_health(health_port, worker.health)
@@ -81,6 +88,7 @@ class _Worker:
         cleanup: Callable[[], object],
         outbox: object,
         outbox_interval: float,
+        receive_ahead: bool,
     ) -> None:
         self.shutdown_timeout = shutdown_timeout
         self.loop, self.pid = asyncio.get_running_loop(), os.getpid()
@@ -106,7 +114,9 @@ class _Worker:
             )
             for h, limit in limits.items()
         ]
-        self.consumers = [Consumer(j, rivals, self.stopping) for j in self.jobs]
+        self.consumers = [
+            Consumer(j, rivals, self.stopping, receive_ahead) for j in self.jobs
+        ]
 
     async def serve(self) -> int:
         signal.signal(signal.SIGINT, self._on_signal)
