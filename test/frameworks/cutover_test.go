@@ -32,9 +32,11 @@ type cutover struct {
 	// app is the application, and logs have the ledger.
 	app  *harness.Process
 	logs []string
+	// rate is the most jobs that the application adds in a second.
+	rate int
 }
 
-func startCutover(tb testing.TB, jobs int) *cutover {
+func startCutover(tb testing.TB, jobs, rate int) *cutover {
 	harness.InstallPackages(tb, "bullmq")
 	ca, cert, key := redistest.Certificates(tb)
 	port, secret := strconv.Itoa(redistest.FreePort(tb)), filepath.Join(tb.TempDir(), "secret")
@@ -43,7 +45,7 @@ func startCutover(tb testing.TB, jobs int) *cutover {
 	}
 	valkey := redistest.StartProgram(tb, "valkey-server", "--tls-port", port, "--tls-cert-file", cert, "--tls-key-file", key, "--tls-auth-clients", "no",
 		"--user", "copy", "on", ">secret", "~*", "+@read", "+@connection", "+info", "+function|list").Addr()
-	c := &cutover{tb: tb, cluster: harness.Start(tb, harness.Options{})}
+	c := &cutover{tb: tb, rate: rate, cluster: harness.Start(tb, harness.Options{})}
 	followers, leader := c.cluster.Followers()
 	c.used = followers[0]
 	c.command = []string{harness.Binary(tb), "valkey", "copy", "--follow", "--replace", "--delete", "--from", "rediss://copy@localhost:" + port,
@@ -61,7 +63,7 @@ func (c *cutover) start(address string, args ...string) *harness.Process {
 
 // run starts the application, and waits until it has added and completed a job.
 func (c *cutover) run(address string) {
-	c.app = c.start(address, "run")
+	c.app = c.start(address, "run", strconv.Itoa(c.rate))
 	c.awaitOutput(c.app, "added ", 1)
 	c.awaitOutput(c.app, "ran ", 1)
 }
@@ -142,7 +144,7 @@ func (c *cutover) checkLedger() {
 
 func TestCutover(t *testing.T) {
 	t.Parallel()
-	c := startCutover(t, 3000)
+	c := startCutover(t, 3000, 50) // a copy catches up only with what the machine can copy
 
 	t.Log("a copy that is killed can be started again")
 	copying := c.follow()
@@ -166,7 +168,7 @@ func TestCutover(t *testing.T) {
 // BenchmarkCutover measures the downtime of an application with many waiting jobs. Run it with -benchtime 1x.
 func BenchmarkCutover(b *testing.B) {
 	for b.Loop() {
-		c := startCutover(b, *cutoverJobs)
+		c := startCutover(b, *cutoverJobs, 500)
 		began, copying := time.Now(), c.follow()
 		c.awaitOutput(copying, caughtUp, 1)
 		following := time.Since(began)

@@ -1,6 +1,6 @@
 // The application that moves in cutover_test.go: node cutover.js URL ROLE [JOBS]
 //
-// "fill" adds jobs, "run" adds and completes up to 500 a second each until SIGTERM, and "drain" completes all.
+// "fill" adds JOBS jobs, "run" adds and completes up to JOBS a second each until SIGTERM, and "drain" completes all.
 // Each job is printed as "added ID CHECKSUM" and "ran ID CHECKSUM".
 import { randomBytes } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -11,7 +11,7 @@ const [url, role, jobs] = process.argv.slice(2);
 const connection = { url };
 const queue = new Queue("jobs", { connection, defaultJobOptions: { removeOnComplete: 1000 } });
 const batch = 10;
-const interval = 20;
+const interval = (1000 * batch) / Number(jobs);
 
 /** @param {string} event @param {import("bullmq").Job} job */
 const line = (event, job) => `${event} ${job.id} ${crc32(job.data)}`;
