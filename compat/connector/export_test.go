@@ -2,6 +2,7 @@ package connector
 
 import (
 	"context"
+	"slices"
 	"time"
 )
 
@@ -11,6 +12,13 @@ func (c *Connector) ConfirmOnlyByCommands() { c.holder.ConfirmAfter = time.Hour 
 // UseDNS replaces the resolver, and has the probes take a new connection each time.
 func (o *Options) UseDNS(lookup func(ctx context.Context, host string) ([]string, error)) {
 	o.lookup, o.renewEvery = lookup, time.Nanosecond
+}
+
+// HasProbedAll reports whether each node has answered a probe. Before that, a node cannot tell a probe's connection from a client's.
+func (c *Connector) HasProbedAll() bool {
+	c.cluster.mu.Lock()
+	defer c.cluster.mu.Unlock()
+	return len(c.cluster.nodes) > 0 && !slices.ContainsFunc(c.cluster.nodes, func(n *node) bool { return n.err != nil })
 }
 
 // Oversleep leaves the connector as a long pause would: with what the probes had said when the cluster began.

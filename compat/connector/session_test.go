@@ -94,6 +94,7 @@ func TestDrainWaitsForLinks(t *testing.T) {
 func TestKillByType(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, &config{})
+	testenv.Eventually(t, "the first probes", w.connector.HasProbedAll)
 	idle, _ := w.dial()
 	busy, _ := w.dial()
 	busy.send("BLPOP l 0", "ECHO "+strings.Repeat("x", 200<<10)) // its node leaves input unread
@@ -106,6 +107,7 @@ func TestKillByType(t *testing.T) {
 func TestProbeSparesNoClientFromAKill(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, &config{})
+	testenv.Eventually(t, "the first probes", w.connector.HasProbedAll)
 	c := dial(t, w.addrs[0])
 	c.want("INCR n", ":1")
 	c.do("TERCET.LINK probe")
