@@ -85,6 +85,9 @@ func pebbleOptions(st *Store, mode OpenMode) *pebble.Options {
 	// Keep keyspace values inline in their tables, so that a read needs one block and Pebble can account for the space that deletions free.
 	o.Experimental.SpanPolicyFunc = pebble.MakeStaticSpanPolicyFunc(bytes.Compare, pebble.KeyRange{Start: []byte{RowKeyspace}, End: []byte{RowKeyspace + 1}},
 		pebble.SpanPolicy{ValueStoragePolicy: pebble.ValueStorageLowReadLatency})
+	// Pebble compacts a table early if tombstones fill many of its blocks, because scans have to pass them. Judge a block by their number
+	// alone, which the short keys of scanned rows reach. The long, random keys of finished jobs would each time rewrite a level.
+	o.Experimental.NumDeletionsThreshold, o.Experimental.DeletionSizeRatioThreshold = 160, math.MaxFloat32
 	for i := range o.Levels {
 		o.Levels[i].Compression = func() *sstable.CompressionProfile { return sblock.NoCompression }
 		o.TargetFileSizes[i] = max(16<<20, int64(2<<20)<<i) // a lookup is cheaper if its iterator stays in one table

@@ -2,6 +2,8 @@ package store_test
 
 import (
 	"errors"
+	"fmt"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"strings"
@@ -43,4 +45,41 @@ func TestFailedManifestWriteExitsWithTheCause(t *testing.T) {
 	}
 	full.Store(true)
 	t.Fatalf("the flush returned: %v", errors.Join(db.Set([]byte("k"), nil, pebble.NoSync), db.Flush()))
+}
+
+func TestOnlyManyTombstonesMakeABlockDense(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 1))
+	for name, test := range map[string]struct {
+		key   func(st *store.Store, i uint64) []byte
+		dense bool
+	}{
+		"delayed messages": {func(st *store.Store, i uint64) []byte { return st.Key(store.RowStaged, 1, i) }, true},
+		"finished jobs": {func(st *store.Store, _ uint64) []byte {
+			return fmt.Appendf(st.Key(store.RowKeyspace, 1, random.Uint64()), "bull:mail:%x%x", random.Uint64(), random.Uint64())
+		}, false},
+	} {
+		st := store.New(store.Config{FS: vfs.NewMem(), Logger: hclog.NewNullLogger(), MemTableBytes: 4 << 20})
+		db, err := st.OpenDB("store", store.NoCompactions)
+		if err != nil {
+			t.Fatal(err)
+		}
+		batch := db.NewBatch()
+		for i := range uint64(5000) {
+			_ = batch.Delete(test.key(st, i), nil)
+		}
+		if err := errors.Join(batch.Commit(pebble.NoSync), db.Flush(), db.Close()); err != nil {
+			t.Fatal(err)
+		}
+		plain, err := pebble.Open("store", &pebble.Options{FS: st.Config.FS, ReadOnly: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		levels, err := plain.SSTables(pebble.WithProperties())
+		if err := errors.Join(err, plain.Close()); err != nil {
+			t.Fatal(err)
+		}
+		if dense := levels[0][0].Properties.NumTombstoneDenseBlocks; dense > 0 != test.dense {
+			t.Errorf("%s: %d blocks are dense", name, dense)
+		}
+	}
 }
