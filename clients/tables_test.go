@@ -2,13 +2,28 @@ package clients
 
 import (
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"os"
 	"slices"
+	"strings"
 	"testing"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
 )
+
+// A cancel waits for limits.BufferedMax, so a client with a longer time could start a cancelled job.
+func TestBuffersKeepTheClustersLimit(t *testing.T) {
+	for file, declaration := range map[string]string{
+		"js/src/ahead.ts":                  fmt.Sprintf("BUFFERED_MAX_MS = %d;", limits.BufferedMax.Milliseconds()),
+		"python/src/tercet_queue/ahead.py": fmt.Sprintf("BUFFERED_SECONDS_MAX = %g ", limits.BufferedMax.Seconds()),
+	} {
+		if text, err := os.ReadFile(file); err != nil || !strings.Contains(string(text), declaration) {
+			t.Errorf("%s lacks %q: %v", file, declaration, err)
+		}
+	}
+}
 
 func TestErrorTableHasEveryCode(t *testing.T) {
 	text, err := os.ReadFile("testdata/errors.json")

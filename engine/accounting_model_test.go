@@ -209,7 +209,7 @@ func (m *accountModel) stateOf(g *accountGroup, x *accountMessage) proto.Message
 
 func (m *accountModel) settle(g *accountGroup, x *accountMessage) {
 	o, now := g.owed[x], m.a.now.Cluster
-	s := &proto.Settle{Topic: "t", Group: g.name, Receipts: []proto.Receipt{o.receipt}, Op: oneOf(m.r, proto.Acknowledge, proto.Acknowledge, proto.Release, proto.Release, proto.HandOff, proto.TakeBack, proto.Extend, proto.Snooze)}
+	s := &proto.Settle{Topic: "t", Group: g.name, Receipts: []proto.Receipt{o.receipt}, Op: oneOf(m.r, proto.Acknowledge, proto.Acknowledge, proto.Release, proto.Release, proto.HandOff, proto.TakeBack, proto.Return, proto.Extend, proto.Snooze)}
 	if s.Op == proto.Release || s.Op == proto.Extend || s.Op == proto.Snooze {
 		s.Visibility = oneOf(m.r, 0, time.Second, 5*time.Second)
 	}
@@ -239,7 +239,7 @@ func (m *accountModel) settle(g *accountGroup, x *accountMessage) {
 		m.covered(g, x, o.grantedAt, int(s.Coalesced))
 	case s.Op == proto.Extend && s.Visibility > 0:
 		o.until = now + s.Visibility.Milliseconds()
-	case s.Op == proto.HandOff || s.Op == proto.TakeBack:
+	case s.Op == proto.HandOff || s.Op == proto.TakeBack || s.Op == proto.Return:
 		o.attempts = max(o.attempts, 1) - 1
 		fallthrough
 	default:

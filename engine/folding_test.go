@@ -111,14 +111,14 @@ func foldingRun(t *testing.T, seed uint64, paged bool) bool {
 		case 2:
 			return &proto.Publish{Topic: topic, Messages: []proto.NewMessage{{Retention: 30 * time.Second, Delay: vis, Body: []byte("d")}}}
 		case 3, 4, 5:
-			return &proto.Receive{Topic: topic, Group: group, Max: 1 + r.IntN(5), Visibility: vis, MaxConcurrency: r.IntN(2) * 3}
+			return &proto.Receive{Topic: topic, Group: group, Max: 1 + r.IntN(5), Visibility: vis, MaxConcurrency: r.IntN(2) * 3, Ahead: r.IntN(4) == 0}
 		case 6:
 			if len(published) > 0 {
 				return &proto.ReceiveID{Topic: topic, Group: group, ID: published[len(published)-1-r.IntN(min(len(published), 20))], Visibility: vis}
 			}
 		case 7, 8, 9:
 			if len(receipts) > 0 {
-				return &proto.Settle{Topic: topic, Group: group, Op: oneOf(r, proto.Acknowledge, proto.Extend, proto.Release, proto.Route, proto.Reject, proto.Snooze, proto.Offer, proto.Interrupt),
+				return &proto.Settle{Topic: topic, Group: group, Op: oneOf(r, proto.Acknowledge, proto.Extend, proto.Release, proto.Route, proto.Reject, proto.Snooze, proto.Offer, proto.Interrupt, proto.Return),
 					Reason: oneOf(r, "no", "never"), Visibility: time.Duration(r.IntN(3)) * time.Second,
 					Receipts: []proto.Receipt{receipts[len(receipts)-1-r.IntN(min(len(receipts), 10))]}}
 			}

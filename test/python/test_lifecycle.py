@@ -117,6 +117,16 @@ class Lifecycle(WorkerCase):
             calls.append(self.call())
         self.assertEqual((calls[-1].key, calls[-1].headers["tenant"]), ("Łódź", "é😀"))
 
+    def test_receiving_ahead_can_be_switched_off(self):
+        topic = self.topic(deliveries=0)
+        ids = topic.send_batch(range(100))
+        self.start(concurrency=1, receive_ahead=False)
+        for n in range(len(ids) - 1):
+            call = self.call()
+            if n % 20 == 19:
+                self.assertEqual(topic.status(ids[n + 1], "g").state, "ready")
+            call.socket.close()
+
     def test_a_busy_worker_keeps_no_job_from_an_idle_one(self):
         topics = [self.topic(lease=600) for _ in range(3)]
         ids = [topic.send(1) for topic in topics[:2]]

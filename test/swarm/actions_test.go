@@ -49,7 +49,7 @@ var actions = []*action{
 	{name: "batch", app: (*app).batch, weight: 3, params: "count=2|11|100" + anyMessage,
 		covers: "POST /api/v3/topic/{topic}/batch"},
 	{name: "receive", app: (*app).receive, weight: 8, always: true,
-		params: "count=1|3|10 then=ack|ack-all|release|reject|postpone|snooze-key|extend|abandon|sdk [multipart=1] [byID=1] [wait=0|0|0|1]" + anyGroup + deployment,
+		params: "count=1|3|10 then=ack|ack-all|release|reject|postpone|snooze-key|return|extend|abandon|sdk [multipart=1] [byID=1] [wait=0|0|0|1]" + anyGroup + deployment,
 		covers: "POST C, POST C/id/{messageId}, DELETE C/lease/{receiptHandle}, PATCH C/lease/{receiptHandle}, " +
 			"PATCH C/lease/{receiptHandle}/visibility, POST C/acknowledge, receive, ack, extend, release"},
 	{name: "consume", app: (*app).consume, weight: 4,

@@ -412,10 +412,23 @@ func (a *app) settle(g *group, m *message, receipt, how string) (answer harness.
 		f.lease = 0
 		answer = a.call("PATCH "+path, object{"release": true, "visibilityTimeoutSeconds": a.w.span(postponement)})
 	case "snooze-key":
-		answer = a.snoozeKey(g, m, receipt)
+		answer = a.releaseUncounted(g, m, receipt, wire.HeaderSnooze, "key", object{"visibilityTimeoutSeconds": 1, "reason": "429"})
+	case "return":
+		answer = a.releaseUncounted(g, m, receipt, wire.HeaderUnstarted, "1", object{"visibilityTimeoutSeconds": 0})
 	case "extend":
 		answer = a.extend(g, m, receipt, a.w.span(600))
 	}
+	return answer
+}
+
+// releaseUncounted ends a lease with a header that keeps its delivery from counting.
+func (a *app) releaseUncounted(g *group, m *message, receipt, header, value string, body object) (answer harness.Answer) {
+	g.fate(m).lease, g.fate(m).snoozed = 0, true
+	c := *a.client()
+	c.Header = c.Header.Clone()
+	c.Header.Set(header, value)
+	body["release"] = true
+	a.unlocked(func() { answer = a.w.call(&c, "PATCH "+a.leasePath(g, receipt), body) })
 	return answer
 }
 

@@ -46,18 +46,6 @@ func (a *app) resumeKeys(g *group) (ok bool) {
 	return true
 }
 
-// snoozeKey puts a message and its key aside for a moment.
-func (a *app) snoozeKey(g *group, m *message, receipt string) (answer harness.Answer) {
-	g.fate(m).lease, g.fate(m).snoozed = 0, true
-	c := *a.client()
-	c.Header = c.Header.Clone()
-	c.Header.Set(wire.HeaderSnooze, "key")
-	a.unlocked(func() {
-		answer = a.w.call(&c, "PATCH "+a.leasePath(g, receipt), object{"release": true, "visibilityTimeoutSeconds": 1, "reason": "429"})
-	})
-	return answer
-}
-
 // erase removes a key's messages from the topic.
 func (a *app) erase(x args) {
 	answer := a.change("POST "+a.path()+"/erase", wire.Erase{Key: x["key"]})

@@ -13,7 +13,7 @@ const backlog = 1000
 
 // blockWithBuffer lets a worker with one slot run quick jobs, until one of them has the next in the buffer. It returns
 // that running job, the next one's ID, and the number of jobs that have started.
-func (r *rig) blockWithBuffer() (worker *harness.Process, running *call, next string, started int) {
+func (r *rig) blockWithBuffer(s settings) (worker *harness.Process, running *call, next string, started int) {
 	if r.noBuffer {
 		r.Skip("it does not receive ahead")
 	}
@@ -21,7 +21,7 @@ func (r *rig) blockWithBuffer() (worker *harness.Process, running *call, next st
 	for n := range ids {
 		ids[n] = r.publish(n)
 	}
-	worker = r.startWorker(settings{})
+	worker = r.startWorker(s)
 	for started = 1; started < backlog; started++ {
 		running = r.next()
 		next = ids[min(running.number()+1, backlog-1)]
@@ -52,13 +52,13 @@ func (r *rig) expectFirstDelivery(id string) {
 }
 
 func bufferBehindSlowJob(r *rig) {
-	_, running, next, _ := r.blockWithBuffer()
+	_, running, next, _ := r.blockWithBuffer(settings{})
 	r.expectFirstDelivery(next)
 	running.succeed()
 }
 
 func bufferAtStop(r *rig) {
-	worker, running, next, _ := r.blockWithBuffer()
+	worker, running, next, _ := r.blockWithBuffer(settings{})
 	r.must(worker.Signal(syscall.SIGTERM))
 	r.expectFirstDelivery(next)
 	running.succeed()
@@ -66,7 +66,7 @@ func bufferAtStop(r *rig) {
 }
 
 func cancelledInBuffer(r *rig) {
-	_, running, next, started := r.blockWithBuffer()
+	_, running, next, started := r.blockWithBuffer(settings{})
 	r.must(r.admin.CancelJob(r.Context(), r.topic, group, next))
 	running.succeed()
 	for range backlog - started - 1 {
@@ -77,4 +77,18 @@ func cancelledInBuffer(r *rig) {
 		c.succeed()
 	}
 	r.awaitEmpty()
+}
+
+func killedWithBuffer(r *rig) {
+	worker, _, next, _ := r.blockWithBuffer(settings{leaseSeconds: 4})
+	worker.Kill()
+	r.startWorker(settings{})
+	c := r.next()
+	for ; c.id != next; c = r.next() {
+		c.succeed()
+	}
+	if c.count != 2 {
+		r.Errorf("the buffered message came as delivery %d, want 2", c.count)
+	}
+	c.succeed()
 }

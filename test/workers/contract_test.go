@@ -58,6 +58,7 @@ var scenarios = []scenario{
 	{"one-suspect", oneSuspect},
 	{"bad-responses", badResponses},
 	{"long-handler", longHandler},
+	{"killed-with-buffer", killedWithBuffer},
 	{"cancelled-in-buffer", cancelledInBuffer},
 	{"buffer-behind-slow-job", bufferBehindSlowJob},
 	{"buffer-at-stop", bufferAtStop},
