@@ -27,6 +27,9 @@ type batch struct {
 	// failures has one entry per message of the request: its error, or nil if the message is in messages.
 	failures []*errs.Error
 
+	// bulk is set if the batch may have limits.BulkMessagesMax messages, unless it is spooled.
+	bulk bool
+
 	regional *regional
 	exchange *exchange
 	unknown  *unknownHeaders
@@ -43,6 +46,8 @@ type batch struct {
 	priorityErr     *errs.Error
 }
 
+var bulkMessagesMax = []string{strconv.Itoa(limits.BulkMessagesMax)}
+
 var batches = sync.Pool{New: func() any { return new(batch) }}
 
 func (b *batch) reset() {
@@ -51,7 +56,7 @@ func (b *batch) reset() {
 	*b = batch{messages: b.messages[:0], extents: b.extents[:0], ids: b.ids[:0], failures: b.failures[:0]}
 }
 
-// sendBatch handles POST /api/v3/topic/{topic}/batch. Each of the 1 to 100 messages succeeds or fails on its own. A batch that fits
+// sendBatch handles POST /api/v3/topic/{topic}/batch. Each message succeeds or fails on its own. A batch that fits
 // one log entry is stored atomically, unless the topic rejects some of its messages. A malformed or truncated body stores nothing.
 func (x *exchange) sendBatch() *errs.Error {
 	h := x.R.Header
@@ -73,6 +78,7 @@ func (x *exchange) sendBatch() *errs.Error {
 		return e
 	}
 	b.bodyMax, b.dropped, b.regional, b.unknown = x.s.batchBodyMax, x.s.dropped, x.regional, &x.s.unknown
+	b.bulk = boundary == "" && x.Cluster != nil && x.regional == nil
 	if x.s.spool != "" && x.R.ContentLength > limits.BatchBytesMax {
 		return x.sendSpooled(b, nil, boundary, require)
 	}
@@ -153,6 +159,9 @@ func (x *exchange) writeBatch(b *batch, buf *request.Buffer) *errs.Error {
 	x.warnOfCells(b.messages[:len(b.ids)]...)
 	head := x.W.Header()
 	head[wire.HeaderRequestID] = []string{x.RequestID()}
+	if b.bulk {
+		head[wire.HeaderBatchMax] = bulkMessagesMax
+	}
 	sealer, e := x.Sealer()
 	if e != nil {
 		return e

@@ -66,7 +66,12 @@ func (b *batch) defaults(h http.Header) *errs.Error {
 // add validates one message of the batch, whose body is at the given extent of src, and records it or its error. An error that add returns
 // fails the whole request.
 func (b *batch) add(head []byte, src source, at extent) *errs.Error {
-	if most := b.regional.batchMax(); len(b.failures) == most {
+	most := b.regional.batchMax()
+	inMemory, isInMemory := src.(memory)
+	if b.bulk && isInMemory {
+		most = limits.BulkMessagesMax
+	}
+	if len(b.failures) == most {
 		return errs.New(errs.InvalidBody, "the batch has more than %d messages", most)
 	}
 	if b.head == nil || !bytes.Equal(head, b.head) {
@@ -91,8 +96,8 @@ func (b *batch) add(head []byte, src source, at extent) *errs.Error {
 		b.messages = append(b.messages, *msg)
 		b.extents = append(b.extents, at)
 		b.longest = max(b.longest, at.len())
-		if m, ok := src.(memory); ok {
-			b.messages[len(b.messages)-1].Body = m[at.from:at.to]
+		if isInMemory {
+			b.messages[len(b.messages)-1].Body = inMemory[at.from:at.to]
 		}
 	}
 	return nil

@@ -64,7 +64,7 @@ paths:
     post:
       tags: [queue]
       operationId: sendBatch
-      summary: Stores 1 to 100 messages, of 100 MiB in all.
+      summary: Stores 1 to 100 messages, or as many as Tercet-Batch-Max allows, of 100 MiB in all.
       description: >-
         Needs the scope publish. Each part or frame takes the headers of a send, except for a hold, and the request's
         headers are their defaults. An invalid message fails alone. A malformed body stores nothing.
@@ -91,6 +91,7 @@ paths:
             One result per message, in order; JSON unless Accept names frames. A result frame has an empty head and the
             message ID, or a head with status and code and the error text. That of a deferred message is empty.
           headers:
+            Tercet-Batch-Max: {schema: {type: integer}, description: "After a request in frames: the number of messages that such a request of up to 3 MiB may have. Without it, 100."}
             Tercet-Duplicates: {schema: {type: string}, description: "In the compact framing: the positions of the duplicates, from 0 and separated by commas."}
             Tercet-Zones: {$ref: "#/components/headers/Zones"}
             Tercet-Position: {$ref: "#/components/headers/Position"}

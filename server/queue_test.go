@@ -796,6 +796,21 @@ func TestBatch(t *testing.T) {
 	})
 }
 
+func TestFramesMayHaveMoreMessages(t *testing.T) {
+	_, base := start(t, Options{Backend: newNode(t), Spool: t.TempDir()})
+	send := func(count, size int) reply {
+		body := bytes.Repeat(wire.AppendFrame(nil, nil, make([]byte, size)), count)
+		return call(t, "POST", base+"/api/v3/topic/t/batch", body, "Content-Type", wire.MediaBatch)
+	}
+	r := send(limits.BulkMessagesMax, 1)
+	expect(t, r, 200, "")
+	if most, sent := r.header.Get(wire.HeaderBatchMax), bytes.Count(r.body, []byte(`"sent"`)); most != fmt.Sprint(sent) {
+		t.Errorf("%d messages were sent, and the limit is %q", sent, most)
+	}
+	expect(t, send(limits.BulkMessagesMax+1, 1), 400, "invalid_body")
+	expect(t, send(limits.BatchMessagesMax+1, limits.BatchBytesMax/limits.BatchMessagesMax), 400, "invalid_body")
+}
+
 // What a topic's settings refuse fails by itself, in small batches as in those that take several steps.
 func TestBatchAgainstSettings(t *testing.T) {
 	_, base := start(t, Options{Backend: newNode(t)})

@@ -27,6 +27,8 @@ const (
 	ContentTypeBytesMax = 1 << 10
 	// BatchMessagesMax bounds the messages of one batch.
 	BatchMessagesMax = 100
+	// BulkMessagesMax replaces it for frames of at most BatchBytesMax, at a node that says so.
+	BulkMessagesMax = 500
 	// BatchBytesMax bounds a batch body, framing included, that is held in memory and stored as one log entry.
 	BatchBytesMax = 3 << 20
 	// LargeBatchBytesMax bounds the body of one batch request, framing included.

@@ -24,6 +24,8 @@ const (
 	HeaderConfirmsSuspects = "Tercet-Confirms-Suspects"
 	// HeaderAttempt is on the deliveries of a redriven message. It counts those since the redrive, without handoffs.
 	HeaderAttempt = "Tercet-Attempt"
+	// HeaderBatchMax, on the response to a batch in the compact framing, is the number of messages that the next may have.
+	HeaderBatchMax = "Tercet-Batch-Max"
 	// HeaderDuplicates, on the response to a batch in the compact framing, lists the positions of its duplicates,
 	// from 0 and separated by commas.
 	HeaderDuplicates = "Tercet-Duplicates"
