@@ -1,7 +1,7 @@
 // Decides whether a worker receives a group's messages ahead, and how many.
 
-/** The buffer holds about as many messages as the handlers finish in this time. */
-const WINDOW_MS = 10;
+/** The buffer holds about as many messages as the handlers finish in this time. It grows only if a receive is quicker. */
+const WINDOW_MS = 50;
 /** A quick job ends within this time. */
 const QUICK_MS = 25;
 /** A buffered message is given back if it has no slot this long after its request. A cancel waits for that. */
@@ -19,6 +19,7 @@ export class Ahead {
 
   /** `option` is the worker's `receiveAhead`. */
   constructor(option: boolean | undefined) {
+    if (option !== undefined && typeof option !== "boolean") throw new TypeError("receiveAhead must be true or false");
     this.option = option;
   }
 

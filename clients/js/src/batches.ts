@@ -13,10 +13,13 @@ export type Tried<Item, Result> = { batch: Item[]; results?: Result[]; error?: u
 export class Batches<Item extends { message: Sized }> {
   /** The next one is last. */
   private readonly stack: Item[];
-  private most = BATCH_MAX;
+  private readonly limit: () => number;
+  private most = Infinity;
 
-  constructor(items: Item[]) {
+  /** `limit` returns the number of messages that a request may have. */
+  constructor(items: Item[], limit: () => number = () => BATCH_MAX) {
     this.stack = items.toReversed();
+    this.limit = limit;
   }
 
   get done(): boolean {
@@ -29,11 +32,11 @@ export class Batches<Item extends { message: Sized }> {
       const batch = this.take();
       try {
         const results = await send(batch);
-        this.most = Math.min(2 * this.most, BATCH_MAX);
+        this.most *= 2;
         return { batch, results };
       } catch (error) {
         if (batch.length === 1 || !(error instanceof TercetError) || !mayPassInPart(error)) return { batch, error };
-        this.most = batch.length >> 1;
+        this.most = Math.min(batch.length >> 1, BATCH_MAX);
         this.putFirst(batch);
       }
     }
@@ -53,8 +56,9 @@ export class Batches<Item extends { message: Sized }> {
 
   private take(): Item[] {
     const batch: Item[] = [];
+    const most = Math.min(this.most, this.limit());
     let bytes = 0;
-    while (!this.done && batch.length < this.most) {
+    while (!this.done && batch.length < most) {
       const { kind, headBytes, bodyBytes } = (this.stack[this.stack.length - 1] as Item).message;
       bytes += FRAME_OVERHEAD + headBytes + bodyBytes;
       if (batch[0] && (kind === undefined || kind !== batch[0].message.kind || bytes > BATCH_BYTES_MAX)) break;

@@ -5,7 +5,7 @@
 import { Batches, mayPassInPart } from "./batches.js";
 import { FIRST_ATTEMPT, post, TercetError } from "./client.js";
 import { isRetried, TOTAL } from "./codes.js";
-import { BATCH_TYPE, writeFrames } from "./frames.js";
+import { BATCH_MAX, BATCH_TYPE, writeFrames } from "./frames.js";
 import { sendLimit } from "./limit.js";
 import { GENERATED_PREFIX, IDEMPOTENCY_KEY, REQUEST_HEADERS } from "./outgoing.js";
 import type { Outgoing } from "./outgoing.js";
@@ -32,12 +32,15 @@ export type Pending = {
   reject(error: unknown): void;
 };
 
+/** What the last response has allowed. Another node may refuse so many, and then gets smaller batches. */
+let batchMax = BATCH_MAX;
+
 /**
  * Makes one request at a time, and gives up after RETRY_SECONDS without progress. It never rejects.
  * If the messages are `ordered`, none is sent before an earlier one that is still to be retried.
  */
 export async function publish(path: string, messages: Pending[], ordered: boolean): Promise<void> {
-  const batches = new Batches(messages);
+  const batches = new Batches(messages, () => batchMax);
   try {
     while (!batches.done) await retry(RETRY_SECONDS, (attempts) => storeNext(path, batches, ordered, attempts));
   } catch (error) {
@@ -109,7 +112,10 @@ function request(path: string, batch: Pending[], deadline: number): Promise<(Sen
   const frames = writeFrames(batch.map(({ message }) => message));
   const rawHeaders = { "content-type": BATCH_TYPE };
   const all = { path: `${path}/batch`, body: frames, headers, rawHeaders, repeatable: true, deadline };
-  return post(all, (data, _, copied) => parseResults(data, batch.length, copied));
+  return post(all, (data, reply, copied) => {
+    batchMax = Math.max(Number(reply.headers["tercet-batch-max"]) || 0, BATCH_MAX);
+    return parseResults(data, batch.length, copied);
+  });
 }
 
 export function parseResults(data: Buffer, count: number, copied: boolean): (Sent | TercetError)[] {

@@ -29,7 +29,7 @@ import type { Delivery, Group, Poll, Received } from "./receive.js";
 import { CULPRIT_FROM, CULPRIT_REASON, mayRunTogether, postponeSeconds } from "./suspects.js";
 
 const REJECTED = ["unauthorized", "forbidden", "invalid_name", "invalid_header"];
-/** The receives that a group with a backlog has in flight. Only full batches for the buffer go beyond that. */
+/** The receives that a group with a backlog has in flight, unless it receives ahead. */
 const RECEIVES_MAX = 2;
 /** The least time between two polls that return no messages. */
 const POLL_INTERVAL_MS = 250;
@@ -230,7 +230,8 @@ export class Scheduler {
     ready.forEach((source, i) => {
       const own = source.limit + source.ahead.size() - source.used - source.ahead.requested;
       const count = Math.min(Math.ceil(room / (ready.length - i)), own, BATCH_MAX);
-      if (count < (source.receives < RECEIVES_MAX ? 1 : BATCH_MAX)) return;
+      const least = source.receives + source.waiting > 0 ? Math.min(source.ahead.size() / 2, BATCH_MAX) : 0;
+      if (count <= 0 || count < least) return;
       room -= count;
       this.endTurn(source);
       void this.receiveAhead(source, count);

@@ -56,7 +56,6 @@ async function serve(handlers: readonly Handler[], options: WorkerOptions): Prom
   const { concurrency = 10, shutdownTimeoutSeconds = 15, healthPort, outbox, outboxIntervalSeconds, onStop, signal } = options;
   const { receiveAhead } = options;
   checkFields("runWorker", options, OPTIONS);
-  if (receiveAhead !== undefined && typeof receiveAhead !== "boolean") throw new TypeError("receiveAhead must be true or false");
   if (!Number.isInteger(concurrency) || concurrency < 1) throw new RangeError("concurrency must be a whole number of at least 1");
   if (!(shutdownTimeoutSeconds >= 0)) throw new RangeError("shutdownTimeoutSeconds must be at least 0");
   if (outboxIntervalSeconds !== undefined && !(outboxIntervalSeconds >= 0.001 && outboxIntervalSeconds <= 3600)) {

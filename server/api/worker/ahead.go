@@ -16,8 +16,8 @@ import (
 const (
 	// quickMax is the time within which a quick job ends.
 	quickMax = 25 * time.Millisecond
-	// window is the time whose quick jobs give the size of the buffer.
-	window = 10 * time.Millisecond
+	// window is the time whose quick jobs give the size of the buffer. The buffer grows only if a receive is quicker.
+	window = 50 * time.Millisecond
 )
 
 // completions counts the quick jobs that have just finished.

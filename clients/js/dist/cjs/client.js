@@ -316,8 +316,8 @@ function checkIntegers(json) {
 }
 
 // Decides whether a worker receives a group's messages ahead, and how many.
-/** The buffer holds about as many messages as the handlers finish in this time. */
-const WINDOW_MS = 10;
+/** The buffer holds about as many messages as the handlers finish in this time. It grows only if a receive is quicker. */
+const WINDOW_MS = 50;
 /** A quick job ends within this time. */
 const QUICK_MS = 25;
 /** A buffered message is given back if it has no slot this long after its request. A cancel waits for that. */
@@ -333,6 +333,8 @@ class Ahead {
     previous = 0;
     /** `option` is the worker's `receiveAhead`. */
     constructor(option) {
+        if (option !== undefined && typeof option !== "boolean")
+            throw new TypeError("receiveAhead must be true or false");
         this.option = option;
     }
     /** Counts a job that has just finished. */
@@ -1807,7 +1809,7 @@ function failureOf({ message }, failures) {
 //
 // A worker holds one suspect at a time, beside its other jobs. It hands back further ones with a delay.
 const REJECTED = ["unauthorized", "forbidden", "invalid_name", "invalid_header"];
-/** The receives that a group with a backlog has in flight. Only full batches for the buffer go beyond that. */
+/** The receives that a group with a backlog has in flight, unless it receives ahead. */
 const RECEIVES_MAX = 2;
 /** The least time between two polls that return no messages. */
 const POLL_INTERVAL_MS = 250;
@@ -1980,7 +1982,8 @@ class Scheduler {
         ready.forEach((source, i) => {
             const own = source.limit + source.ahead.size() - source.used - source.ahead.requested;
             const count = Math.min(Math.ceil(room / (ready.length - i)), own, BATCH_MAX);
-            if (count < (source.receives < RECEIVES_MAX ? 1 : BATCH_MAX))
+            const least = source.receives + source.waiting > 0 ? Math.min(source.ahead.size() / 2, BATCH_MAX) : 0;
+            if (count <= 0 || count < least)
                 return;
             room -= count;
             this.endTurn(source);
@@ -2383,9 +2386,12 @@ const BATCH_BYTES_MAX = 3 << 20;
 class Batches {
     /** The next one is last. */
     stack;
-    most = BATCH_MAX;
-    constructor(items) {
+    limit;
+    most = Infinity;
+    /** `limit` returns the number of messages that a request may have. */
+    constructor(items, limit = () => BATCH_MAX) {
         this.stack = items.toReversed();
+        this.limit = limit;
     }
     get done() {
         return this.stack.length === 0;
@@ -2396,13 +2402,13 @@ class Batches {
             const batch = this.take();
             try {
                 const results = await send(batch);
-                this.most = Math.min(2 * this.most, BATCH_MAX);
+                this.most *= 2;
                 return { batch, results };
             }
             catch (error) {
                 if (batch.length === 1 || !(error instanceof TercetError) || !mayPassInPart(error))
                     return { batch, error };
-                this.most = batch.length >> 1;
+                this.most = Math.min(batch.length >> 1, BATCH_MAX);
                 this.putFirst(batch);
             }
         }
@@ -2418,8 +2424,9 @@ class Batches {
     }
     take() {
         const batch = [];
+        const most = Math.min(this.most, this.limit());
         let bytes = 0;
-        while (!this.done && batch.length < this.most) {
+        while (!this.done && batch.length < most) {
             const { kind, headBytes, bodyBytes } = this.stack[this.stack.length - 1].message;
             bytes += FRAME_OVERHEAD + headBytes + bodyBytes;
             if (batch[0] && (kind === undefined || kind !== batch[0].message.kind || bytes > BATCH_BYTES_MAX))
@@ -2441,12 +2448,14 @@ function mayPassInPart(error) {
 //
 // Even a lone message travels as a batch. As HTTP headers, its own would be open to instrumentation and proxies, and
 // since a request can leave in another caller's context, it could get that caller's trace.
+/** What the last response has allowed. Another node may refuse so many, and then gets smaller batches. */
+let batchMax = BATCH_MAX;
 /**
  * Makes one request at a time, and gives up after RETRY_SECONDS without progress. It never rejects.
  * If the messages are `ordered`, none is sent before an earlier one that is still to be retried.
  */
 async function publish(path, messages, ordered) {
-    const batches = new Batches(messages);
+    const batches = new Batches(messages, () => batchMax);
     try {
         while (!batches.done)
             await retry(RETRY_SECONDS, (attempts) => storeNext(path, batches, ordered, attempts));
@@ -2527,7 +2536,10 @@ function request(path, batch, deadline) {
     const frames = writeFrames(batch.map(({ message }) => message));
     const rawHeaders = { "content-type": BATCH_TYPE };
     const all = { path: `${path}/batch`, body: frames, headers, rawHeaders, repeatable: true, deadline };
-    return post(all, (data, _, copied) => parseResults(data, batch.length, copied));
+    return post(all, (data, reply, copied) => {
+        batchMax = Math.max(Number(reply.headers["tercet-batch-max"]) || 0, BATCH_MAX);
+        return parseResults(data, batch.length, copied);
+    });
 }
 function parseResults(data, count, copied) {
     const { results } = JSON.parse(data.toString());
@@ -3492,8 +3504,6 @@ async function serve(handlers, options) {
     const { concurrency = 10, shutdownTimeoutSeconds = 15, healthPort, outbox, outboxIntervalSeconds, onStop, signal } = options;
     const { receiveAhead } = options;
     checkFields("runWorker", options, OPTIONS);
-    if (receiveAhead !== undefined && typeof receiveAhead !== "boolean")
-        throw new TypeError("receiveAhead must be true or false");
     if (!Number.isInteger(concurrency) || concurrency < 1)
         throw new RangeError("concurrency must be a whole number of at least 1");
     if (!(shutdownTimeoutSeconds >= 0))

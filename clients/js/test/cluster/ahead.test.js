@@ -2,7 +2,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
-import { runWorker } from "tercet-queue";
+import { runWorker, topic } from "tercet-queue";
+import { consume } from "tercet-queue/consume";
 import { batchOf, declared, groupOf, proxy, range, setEnv, startProgram, startWorker, until, url } from "./support.js";
 
 /** Notes the size of the largest receive. */
@@ -50,7 +51,9 @@ for (const [name, settings, receiveAhead, expected, handle = () => {}] of [
 }
 
 test("the option is true or false", async () => {
-  await assert.rejects(runWorker([], { receiveAhead: 10, signal: AbortSignal.abort() }), /receiveAhead must be true or false/);
+  const options = { receiveAhead: 10, signal: AbortSignal.abort() };
+  await assert.rejects(runWorker([topic("t").handler("g", () => {})], options), /receiveAhead must be true or false/);
+  await assert.rejects(consume("t", "g", () => {}, options), /receiveAhead must be true or false/);
 });
 
 test("it receives more than it has slots, runs each job once, and keeps to its limits", async (t) => {

@@ -60,17 +60,34 @@ test("batches keep to one durability and 3 MiB, and holds and large messages go 
 test("a batch whose response is lost is stored once and in order, and its retry is no first attempt", async (t) => {
   const jobs = newTopic();
   const { requests } = await through(t, (_, forward, n) => forward().then((reply) => n !== 2 && reply));
-  await jobs.sendBatch(batchOf(250));
+  await jobs.sendBatch(batchOf(1100));
   assert.deepEqual(requests.map((r) => r.headers["tercet-first-attempt"]), ["true", "true", undefined, "true"]);
-  assert.deepEqual(await payloads(jobs), range(250));
+  assert.deepEqual(await payloads(jobs), range(1100));
 });
 
 test("each message of a failed batch has its own outcome", async (t) => {
   const forbidden = { status: 403, body: JSON.stringify({ error: "no", code: "forbidden", outcome: "none" }) };
   await through(t, (_, forward, n) => (n === 1 ? forward() : n > 2 && forbidden));
-  const { results } = await newTopic(z.number()).sendBatch([...batchOf(201), { payload: "x" }]).catch((error) => error);
-  assert.deepEqual([typeof results[0].messageId, results[100].outcome, results[200].outcome], ["string", "unknown", "none"]);
-  assert.match(results[201].message, /schema/);
+  const { results } = await newTopic(z.number()).sendBatch([...batchOf(1001), { payload: "x" }]).catch((error) => error);
+  assert.deepEqual([typeof results[0].messageId, results[500].outcome, results[1000].outcome], ["string", "unknown", "none"]);
+  assert.match(results[1001].message, /schema/);
+});
+
+test("a batch has as many messages as the node allows, and fewer at a node that refuses them", async (t) => {
+  const refusal = { status: 400, body: JSON.stringify({ error: "too many", code: "invalid_body", outcome: "none" }) };
+  const [jobs, sizes] = [newTopic(), []];
+  await jobs.send(0);
+  await through(t, async ({ body }, forward, n) => {
+    sizes.push(body.toString().match(/content-type/g).length);
+    if (n === 1) return forward();
+    if (sizes.at(-1) > 100) return refusal;
+    const reply = await forward();
+    delete reply.headers["tercet-batch-max"];
+    return reply;
+  });
+  await jobs.sendBatch(batchOf(800));
+  assert.deepEqual(sizes, [500, 300, 100, 100, 100]);
+  assert.deepEqual(await payloads(jobs), [0, ...range(800)]);
 });
 
 test("a batch is split for a proxy's limit on size", async (t) => {

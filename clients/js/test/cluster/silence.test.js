@@ -37,9 +37,10 @@ for (const [sender, { send, sendBatch }] of Object.entries(senders)) {
   test(`${sender} copies a batch that a silent node has stored, with its keys and in order`, async (t) => {
     const jobs = newTopic();
     const [first, second] = await twoNodes(t, (_, forward) => forward().then(never));
-    await sendBatch(jobs, batchOf(250));
-    assert.deepEqual((await stored(jobs)).map((m) => m.payload), range(250));
-    assert.deepEqual([...first, ...second].map((r) => r.headers["tercet-first-attempt"]), ["true", undefined, "true", "true"]);
+    await sendBatch(jobs, batchOf(600));
+    assert.deepEqual((await stored(jobs)).map((m) => m.payload), range(600));
+    const [original, copy, ...later] = [...first, ...second].map((r) => r.headers["tercet-first-attempt"]);
+    assert.deepEqual([original, copy, new Set(later)], ["true", undefined, new Set(["true"])]);
   });
 
   test(`${sender} takes a slow node's success while the copies fail`, async (t) => {
