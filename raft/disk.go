@@ -43,6 +43,7 @@ func (n *Node) noteDisk(mine directory.Status) {
 	}
 	if mine.Free < disks.Floor {
 		n.logEvery("paused", "this node's disk is nearly full: it takes no more entries until it has room", "free", mine.Free)
+		n.replica.Missed("this node's disk is nearly full") // invalidations and scripts' messages come from the log
 	}
 	n.directory.SetDisks(disks)
 }

@@ -15,11 +15,14 @@ import (
 
 const testReserve = 8 << 20
 
-func startOnSmallDisks(t *testing.T) (*cluster, *machines) {
+func startOnSmallDisks(t *testing.T, tweaks ...func(*Config)) (*cluster, *machines) {
 	m := newMachines(testSeed(t))
 	c := newCluster(t, func(cfg *Config) {
 		m.use(cfg)
 		cfg.DiskReserve, cfg.VirtualClock, cfg.test.shortageMin = testReserve, true, exchangeEvery
+		for _, tweak := range tweaks {
+			tweak(cfg)
+		}
 	})
 	c.start(founders...)
 	c.inSync(3)
@@ -50,6 +53,8 @@ func TestOneShortDiskLeavesTheInSyncSet(t *testing.T) {
 				t.Errorf("status: %+v", s)
 			}
 
+			var missed sync.Map
+			c.node(short).replica.OnMissed(func(cause string) { missed.Store(cause, true) })
 			m.logs[short].SetCapacity(testReserve / 8)
 			c.eventually("the node to pause", func() bool { return c.node(short).directory.Disks().Floor > 0 })
 			for range 20 {
@@ -58,6 +63,13 @@ func TestOneShortDiskLeavesTheInSyncSet(t *testing.T) {
 			if last := c.node(short).replica.Log.Last(); last+19 > c.node(via.Status().Leader).replica.Log.Last() {
 				t.Errorf("the paused node has taken entries up to %d", last)
 			}
+			if err := c.node(short).Ready(); err == nil {
+				t.Error("the paused node is ready")
+			}
+			c.eventually("the paused node to tell its subscribers", func() bool {
+				_, told := missed.Load("this node's disk is nearly full")
+				return told
+			})
 
 			m.logs[short].SetCapacity(0)
 			c.inSync(3)
@@ -132,15 +144,25 @@ func addsAreRefused(t *testing.T, leader *Node, topic string) {
 	}
 }
 
-func TestPausedNodeStandsInForAFailedOne(t *testing.T) {
-	c, m := startOnSmallDisks(t)
-	leader, short := c.roles()
-	third := slices.DeleteFunc(slices.Clone(founders), func(name string) bool { return name == leader || name == short })[0]
-	leaveRoom(c, m, short, -testReserve*4/5)
-	c.eventually("the node to pause", func() bool { return c.node(short).directory.Disks().Floor > 0 })
-	must(t, c.node(leader), Proposal{Command: publishCommand("a", "x")})
-	c.stop(third)
-	must(t, c.node(leader), Proposal{Command: (&proto.Purge{Topic: "a"}).AppendTo(nil)})
+func TestPausedNodeStandsIn(t *testing.T) {
+	for _, failed := range []string{"node", "link"} {
+		t.Run(failed, func(t *testing.T) {
+			w := newNetwork(t)
+			c, m := startOnSmallDisks(t, w.use)
+			leader, short := c.roles()
+			third := slices.DeleteFunc(slices.Clone(founders), func(name string) bool { return name == leader || name == short })[0]
+			leaveRoom(c, m, short, -testReserve*4/5)
+			c.eventually("the node to pause", func() bool { return c.node(short).directory.Disks().Floor > 0 })
+			must(t, c.node(leader), Proposal{Command: publishCommand("a", "x")})
+			if failed == "node" {
+				c.stop(third)
+			} else {
+				w.hold(link{leader, third}, link{third, leader})
+			}
+			must(t, c.node(leader), Proposal{Command: (&proto.Purge{Topic: "a"}).AppendTo(nil)})
+			w.hold()
+		})
+	}
 }
 
 func TestRoomIsThatOfAMajority(t *testing.T) {

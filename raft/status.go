@@ -182,6 +182,8 @@ func (n *Node) notReady() *errs.Error {
 		return errs.Of(errs.Draining)
 	case n.replica.Stalled():
 		return errs.New(errs.Overloaded, "the disk is stalled")
+	case n.replica.Paused():
+		return errs.New(errs.Overloaded, "the disk is nearly full, so this node does not follow the log")
 	case n.clusterID.Load() == nil:
 		return errs.New(errs.NoLeader, "the cluster is not bootstrapped yet")
 	case !n.sessions.IsOpen():

@@ -19,9 +19,9 @@ const (
 	backlogMax = 8
 	// jobsPerFault take long enough for the sentinels to announce a failover, which a client must survive too.
 	jobsPerFault = 20
-	// pauseMax is what the manual promises for a killed, silent or frozen node.
+	// pauseMax, far above the usual pause, bounds that for a killed, silent or frozen node.
 	pauseMax = 10 * time.Second
-	// cutOffPauseMax is what it promises for a leader that its clients still reach, but the other nodes do not.
+	// cutOffPauseMax is the bound for a leader that its clients still reach, but the other nodes do not.
 	cutOffPauseMax = 20 * time.Second
 )
 

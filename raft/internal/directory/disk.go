@@ -28,6 +28,11 @@ type Voter struct {
 	InSync, Storing, Working bool
 }
 
+// replicates reports whether v works, and has a connection to each other voter.
+func (v Voter) replicates(voters []Voter) bool {
+	return v.Working && !slices.ContainsFunc(voters, func(o Voter) bool { return o.ID != v.ID && v.Status.Connected[o.ID] == "" })
+}
+
 // Disks is what a node concludes from all nodes' free space.
 type Disks struct {
 	// Full names a node that must store publishes, and whose free space is below its reserve. Among several, it is an
@@ -54,7 +59,7 @@ func JudgeDisks(self proto.NodeID, voters []Voter, maySpare bool) (d Disks) {
 		if v.Storing && (v.ID != d.Spared || v.ID == self) && (d.Full == "" || v.Status.DiskExhausted()) {
 			d.Full, d.Exhausted = datadir.NameOf(v.ID), v.Status.DiskExhausted()
 		}
-		needed := len(voters) < 3 || slices.ContainsFunc(voters, func(o Voter) bool { return o.ID != self && !o.Working })
+		needed := len(voters) < 3 || slices.ContainsFunc(voters, func(o Voter) bool { return o.ID != self && !o.replicates(voters) })
 		if v.ID == self && !v.InSync && !needed {
 			d.Floor = v.Status.Reserve / pauseShare
 		}

@@ -43,8 +43,8 @@ func (r *Replica) refuseCrowded(w proposal.Workload) *errs.Error {
 	return nil
 }
 
-// paused reports whether this node's disk has no room for further entries.
-func (r *Replica) paused() bool {
+// Paused reports whether this node's disk has no room for further entries.
+func (r *Replica) Paused() bool {
 	floor := r.cfg.Directory.Disks().Floor
 	if floor == 0 {
 		return false

@@ -136,7 +136,7 @@ func (r *Replica) openLog() error {
 	}
 	r.trans.Store(transport.New(transport.Options{Compacted: compacted, Mesh: r.cfg.Mesh, Shard: r.cfg.Store.Shard, Address: hraft.ServerAddress(r.cfg.Addr),
 		Log: reportedLog{store, &r.horizon}, WAL: watchedLog{r.synced, &r.watchdog}, OnAdvance: func(transport.Advance) { r.Service.Advance() },
-		Paused: r.paused, Logger: r.log, CallTimeout: r.cfg.Test.RaftTimeout}))
+		Paused: r.Paused, Logger: r.log, CallTimeout: r.cfg.Test.RaftTimeout}))
 	// The log store reported the cluster configuration before the transport existed. Report it again, because the transport tracks the
 	// voters' durable log indexes.
 	r.configured(store.Configuration())
