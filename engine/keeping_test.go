@@ -338,6 +338,57 @@ func TestUndeliveredDeadLettersShareACount(t *testing.T) {
 	want(t, "share of the room", l.info().ParkedUndeliveredPercent, 50)
 }
 
+// shedTo sheds until the dead letters are within their limits.
+func (l backlogLog) shedTo(room uint64) {
+	l.t.Helper()
+	for l.e.MayShed(room) {
+		if l.do(&proto.Shed{Room: room}).Count == 0 {
+			l.t.Fatal("the dead letters exceed a limit, and none is shed")
+		}
+	}
+}
+
+// parkedIn returns the number of dead letters in each group, which is named as topic/group.
+func (l backlogLog) parkedIn(groups ...string) string {
+	var parked []int
+	for _, name := range groups {
+		topic, group, _ := strings.Cut(name, "/")
+		a, err := l.e.Query(proto.Query{Kind: proto.QueryGroup, Topic: topic, Group: group})
+		want(l.t, name, err, nil)
+		parked = append(parked, int(a.Groups[0].Parked))
+	}
+	return fmt.Sprint(parked)
+}
+
+func TestUndeliveredPayloadsCountOnce(t *testing.T) {
+	for level, fates := range map[uint32][2]string{
+		feature.Level10: {"[100 100 100 0]", "[100 100 30 0]"},
+		feature.Level11: {"[100 100 100 150]", "[100 100 100 130]"},
+	} {
+		l := openBacklog(t, level, Options{}, proto.GroupSettings{})
+		job := proto.NewMessage{RetentionDefault: true, Body: make([]byte, 1000)}
+		other := copiesOf(150, job)
+		other.Topic = "u"
+		l.apply(&proto.GroupSet{Topic: "t", Group: "h", Create: true}, &proto.GroupSet{Topic: "t", Group: "i", Create: true},
+			&proto.GroupSet{Topic: "u", Group: "g", Create: true}, copiesOf(100, job), other)
+		l.elapse(2 * oneDay)
+		size := l.info().ParkedUndeliveredBytes / 100
+		shed := func(room uint64) string {
+			l.shedTo(room * size)
+			return l.parkedIn("t/i", "t/h", "t/g", "u/g")
+		}
+		if level == feature.Level11 {
+			l.e.ReviewDeadLetters(350 * size)
+			want(t, "share of the room", l.info().ParkedUndeliveredPercent, 50)
+		}
+		want(t, "room for all payloads", shed(300), fates[0])
+		want(t, "the largest topic loses", shed(230), fates[1])
+		if level == feature.Level11 {
+			want(t, "each group of a topic loses", shed(60), "[60 60 60 0]")
+		}
+	}
+}
+
 func TestGroupsCrowdATopicTogether(t *testing.T) {
 	const n, size = 100, 10_000
 	for _, same := range []bool{false, true} {

@@ -7,13 +7,14 @@ import (
 
 	"tercet.dev/tercet/engine/internal/groups/life"
 	"tercet.dev/tercet/engine/internal/groups/unacked"
+	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 )
 
 // The dead letters that were never delivered have two limits beside their group's: the free disk space, which the leader
-// proposes, and one that the groups without their own share, which bounds memory. Beyond either, the group with the most
-// gives up its oldest. So an abandoned group cannot take the room of one that is only behind.
+// proposes, and one that the groups without their own share, which bounds memory. Beyond either, the topic or group with
+// the most gives up its oldest. So an abandoned group cannot take the room of one that is only behind.
 
 // undeliveredMax returns the bytes beyond which the group makes no more of them.
 func (d *DeadLetters) undeliveredMax() uint64 {
@@ -27,32 +28,62 @@ func (d *DeadLetters) undeliveredMax() uint64 {
 // shedChunksMax bounds the chunks that one Shed changes.
 const shedChunksMax = 16
 
-// overLimit returns the groups that share an exceeded limit, and the excess in bytes. Before they are folded, that is
-// an upper bound.
-func (gs *Set) overLimit(room uint64) (groups []*Group, excess uint64) {
-	var sharing []*Group
-	var total, shared, count uint64
+// A holding is the dead letters, never delivered, that some groups have in common.
+type holding struct {
+	groups []*Group // largest first
+	amount uint64
+}
+
+// holdings returns those of the groups, or with byTopic those of the topics, in bytes and largest first. The groups of a
+// topic share its payloads, so it counts as much as its largest group. That is too little if they have missed different
+// messages, and those then give way when less space is left.
+func (gs *Set) holdings(byTopic bool) (all []holding) {
+	var groups []*Group
 	for g := range gs.each {
-		bytes := g.Unacked.ParkedBytes()
-		if bytes == 0 {
-			continue
-		}
-		groups, total = append(groups, g), total+bytes
-		if settings.ParkedUndeliveredMax(&g.Settings) == 0 {
-			sharing, shared, count = append(sharing, g), shared+bytes, count+uint64(g.Unacked.DeadLetters())
+		if g.Unacked.ParkedBytes() > 0 {
+			groups = append(groups, g)
 		}
 	}
-	sharedMax := gs.SharedUndeliveredMax
-	if gs.Store.Rules().DisksLimitUndelivered {
-		sharedMax = shared - shared/max(count, 1)*(count-min(count, gs.SharedUndeliveredCountMax))
+	slices.SortFunc(groups, func(a, b *Group) int {
+		return cmp.Or(cmp.Compare(b.Unacked.ParkedBytes(), a.Unacked.ParkedBytes()), byInc(a, b))
+	})
+	index := map[*topic.Topic]int{}
+	for _, g := range groups {
+		if i, found := index[g.Topic]; found && byTopic {
+			all[i].groups = append(all[i].groups, g)
+		} else {
+			index[g.Topic], all = len(all), append(all, holding{[]*Group{g}, g.Unacked.ParkedBytes()})
+		}
 	}
-	switch {
-	case total > room:
-		return groups, total - room
-	case shared > sharedMax:
-		return sharing, shared - sharedMax
+	return all
+}
+
+func total(holdings []holding) (n uint64) {
+	for _, h := range holdings {
+		n += h.amount
 	}
-	return nil, 0
+	return n
+}
+
+// overLimit returns the holdings that share an exceeded limit, largest first, and the excess. Before the groups are
+// folded, that is an upper bound.
+func (gs *Set) overLimit(room uint64) (over []holding, excess uint64) {
+	byDisks := gs.Store.Rules().DisksLimitUndelivered
+	if over = gs.holdings(byDisks); total(over) > room {
+		return over, total(over) - room
+	}
+	over = slices.DeleteFunc(gs.holdings(false), func(h holding) bool {
+		return settings.ParkedUndeliveredMax(&h.groups[0].Settings) != 0
+	})
+	limit := gs.SharedUndeliveredMax
+	if byDisks {
+		var count uint64
+		for _, h := range over {
+			count += uint64(h.groups[0].Unacked.DeadLetters())
+		}
+		limit = total(over) - total(over)/max(count, 1)*(count-min(count, gs.SharedUndeliveredCountMax))
+	}
+	return over, total(over) - min(total(over), limit)
 }
 
 // MayShed reports whether Shed may have work.
@@ -68,16 +99,15 @@ func (gs *Set) Shed(room uint64) (n int) {
 			g.Fold()
 		}
 	}
-	groups, excess := gs.overLimit(room)
-	slices.SortFunc(groups, func(a, b *Group) int {
-		return cmp.Or(cmp.Compare(b.Unacked.ParkedBytes(), a.Unacked.ParkedBytes()), byInc(a, b))
-	})
+	over, excess := gs.overLimit(room)
 	chunks := shedChunksMax
-	for _, g := range groups {
-		// What a group cannot give up yet is not taken from the next.
-		share := min(excess, g.Unacked.ParkedBytes())
+	for _, h := range over {
+		// What a holding cannot give up yet is not taken from the next.
+		share := min(excess, h.amount)
 		excess -= share
-		n += g.DeadLetters.shed(g.Unacked.ParkedBytes()-share, &chunks)
+		for _, g := range h.groups {
+			n += g.DeadLetters.shed(h.amount-share, &chunks)
+		}
 	}
 	return n
 }

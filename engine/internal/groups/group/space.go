@@ -14,15 +14,13 @@ import (
 // ReviewSpace takes note of the free space, and returns the topics whose delivered dead letters exceed it, by name. It
 // needs only the read lock.
 func ReviewSpace(gs *Set, room uint64) (crowded map[string]proto.Crowding) {
-	var undelivered uint64
 	letters := map[*topic.Topic]uint64{}
 	for g := range gs.each {
-		undelivered += g.Unacked.ParkedBytes()
 		if n := g.Unacked.DeadLetters(); n > 0 {
 			letters[g.Topic] += uint64(n)
 		}
 	}
-	gs.spareRoom.Store(room - min(room, undelivered))
+	gs.spareRoom.Store(room - min(room, total(gs.holdings(true))))
 	crowded = map[string]proto.Crowding{}
 	for t, n := range letters {
 		if n*t.DeadLetterSize() <= room {
