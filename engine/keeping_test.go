@@ -389,6 +389,29 @@ func TestUndeliveredPayloadsCountOnce(t *testing.T) {
 	}
 }
 
+func TestOnlyUndeliveredDeadLettersShareTheCount(t *testing.T) {
+	for _, slots := range []int{0, -1} {
+		l := openBacklog(t, feature.Level11, Options{residentSlots: slots}, proto.GroupSettings{})
+		l.do(copiesOf(100, unnamed))
+		ds, _ := l.take(100)
+		l.settle(proto.Settle{Op: proto.Reject}, ds...)
+		large, many := copiesOf(10, proto.NewMessage{RetentionDefault: true, Body: make([]byte, 10_000)}), copiesOf(50, unnamed)
+		large.Topic, many.Topic = "large", "many"
+		l.apply(&proto.GroupSet{Topic: "large", Group: "g", Create: true}, &proto.GroupSet{Topic: "many", Group: "g", Create: true},
+			copiesOf(1, unnamed), large, many)
+		l.elapse(2 * oneDay)
+		shed := func(limit uint64) string {
+			l.e.shard.Groups.SharedUndeliveredCountMax = limit
+			l.shedTo(1 << 40)
+			return l.parkedIn("t/g", "large/g", "many/g")
+		}
+		want(t, "at the limit", shed(61), "[101 10 50]")
+		want(t, "the group with the most loses", shed(41), "[101 10 30]")
+		l.do(&proto.Parked{Topic: "many", Group: "g", Op: proto.Redrive, Max: 25})
+		want(t, "redriven messages do not count", shed(16), "[101 10 5]")
+	}
+}
+
 func TestGroupsCrowdATopicTogether(t *testing.T) {
 	const n, size = 100, 10_000
 	for _, same := range []bool{false, true} {

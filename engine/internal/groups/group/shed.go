@@ -66,29 +66,36 @@ func total(holdings []holding) (n uint64) {
 }
 
 // overLimit returns the holdings that share an exceeded limit, largest first, and the excess. Before the groups are
-// folded, that is an upper bound.
-func (gs *Set) overLimit(room uint64) (over []holding, excess uint64) {
+// folded, that is an upper bound. With byCount, the amounts are numbers of dead letters, and otherwise bytes.
+func (gs *Set) overLimit(room uint64) (over []holding, excess uint64, byCount bool) {
 	byDisks := gs.Store.Rules().DisksLimitUndelivered
 	if over = gs.holdings(byDisks); total(over) > room {
-		return over, total(over) - room
+		return over, total(over) - room, false
 	}
 	over = slices.DeleteFunc(gs.holdings(false), func(h holding) bool {
 		return settings.ParkedUndeliveredMax(&h.groups[0].Settings) != 0
 	})
-	limit := gs.SharedUndeliveredMax
-	if byDisks {
-		var count uint64
-		for _, h := range over {
-			count += uint64(h.groups[0].Unacked.DeadLetters())
-		}
-		limit = total(over) - total(over)/max(count, 1)*(count-min(count, gs.SharedUndeliveredCountMax))
+	if !byDisks {
+		return over, total(over) - min(total(over), gs.SharedUndeliveredMax), false
 	}
-	return over, total(over) - min(total(over), limit)
+	// The exact count visits every chunk, so an upper bound goes first.
+	for _, count := range []func(*unacked.Set) int{(*unacked.Set).DeadLetters, (*unacked.Set).NeverDelivered} {
+		for i, h := range over {
+			over[i].amount = uint64(count(&h.groups[0].Unacked))
+		}
+		if total(over) <= gs.SharedUndeliveredCountMax {
+			return nil, 0, false
+		}
+	}
+	slices.SortFunc(over, func(a, b holding) int {
+		return cmp.Or(cmp.Compare(b.amount, a.amount), byInc(a.groups[0], b.groups[0]))
+	})
+	return over, total(over) - gs.SharedUndeliveredCountMax, true
 }
 
 // MayShed reports whether Shed may have work.
 func (gs *Set) MayShed(room uint64) bool {
-	_, excess := gs.overLimit(room)
+	_, excess, _ := gs.overLimit(room)
 	return excess > 0 && gs.Store.Rules().ShedsUndelivered
 }
 
@@ -99,31 +106,37 @@ func (gs *Set) Shed(room uint64) (n int) {
 			g.Fold()
 		}
 	}
-	over, excess := gs.overLimit(room)
+	over, excess, byCount := gs.overLimit(room)
 	chunks := shedChunksMax
 	for _, h := range over {
 		// What a holding cannot give up yet is not taken from the next.
 		share := min(excess, h.amount)
 		excess -= share
 		for _, g := range h.groups {
-			n += g.DeadLetters.shed(h.amount-share, &chunks)
+			before := g.Unacked.DeadLetters()
+			n += g.DeadLetters.shed(&chunks, func() bool {
+				if byCount {
+					return uint64(before-g.Unacked.DeadLetters()) >= share
+				}
+				return g.Unacked.ParkedBytes() <= h.amount-share
+			})
 		}
 	}
 	return n
 }
 
-// shed removes the oldest dead letters that were never delivered, until keep bytes are left or it has changed that
-// many chunks, and returns their number.
-func (d *DeadLetters) shed(keep uint64, chunks *int) (n int) {
+// shed removes the oldest dead letters that were never delivered, until that is enough or it has changed that many
+// chunks, and returns their number.
+func (d *DeadLetters) shed(chunks *int, enough func() bool) (n int) {
 	g := d.g
 	// A message that was parked early may still be live, and would then be delivered.
 	expired := g.now() - leadMax - earlySpan
 	spared := func(_ uint64, m *life.Message) bool {
-		return !m.NeverDelivered() || m.Deadline() > expired || g.Unacked.ParkedBytes() <= keep
+		return !m.NeverDelivered() || m.Deadline() > expired || enough()
 	}
 	for c := range g.Unacked.Chunks() {
 		before := g.Unacked.ParkedBytes()
-		if *chunks == 0 || before <= keep || g.Cleanup.Active() {
+		if *chunks == 0 || enough() || g.Cleanup.Active() {
 			break
 		}
 		if !c.MayHave(func(k unacked.Class) bool { return k.NeverDelivered > 0 }) {

@@ -270,6 +270,21 @@ func (s *Set) Requeued() (n int) {
 	return n
 }
 
+// NeverDelivered is Requeued for life.Message.NeverDelivered.
+func (s *Set) NeverDelivered() (n int) {
+	for _, c := range s.chunks { // the order does not affect a sum
+		for _, k := range c.Classes() {
+			n += int(k.NeverDelivered)
+		}
+		for i := range c.slots {
+			if m := &c.slots[i]; m.DeadLetter() && m.NeverDelivered() {
+				n++
+			}
+		}
+	}
+	return n
+}
+
 // ParkedBytesAt returns ParkedBytes as a fold would leave it.
 func (s *Set) ParkedBytesAt(now int64) (n uint64) {
 	if s.parkedBytes == 0 || !s.MayEndBy(now) {
