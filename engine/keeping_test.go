@@ -432,6 +432,48 @@ func TestGroupsCrowdATopicTogether(t *testing.T) {
 	}
 }
 
+func TestSmallDeadLettersDoNotCrowdATopicOfLargeMessages(t *testing.T) {
+	const n, size = 200, 1000
+	l := openBacklog(t, feature.Max, Options{}, proto.GroupSettings{})
+	large := proto.NewMessage{RetentionDefault: true, Body: make([]byte, 500_000)}
+	settle := func(op proto.SettleOp, n int, m proto.NewMessage) {
+		l.do(copiesOf(n, m))
+		ds, _ := l.take(n)
+		l.settle(proto.Settle{Op: op}, ds...)
+	}
+	for range 20 {
+		settle(proto.Acknowledge, 1, large)
+	}
+	settle(proto.Reject, n, proto.NewMessage{RetentionDefault: true, Body: make([]byte, size)})
+	check := func(when string, bytes uint64) {
+		t.Helper()
+		want(t, when+": crowded with room", len(l.e.ReviewDeadLetters(bytes*5/4)), 0)
+		want(t, when+": crowded without", len(l.e.ReviewDeadLetters(bytes*3/4)), 1)
+	}
+	check("before a checkpoint", n*size)
+	l.restart()
+	check("after a restart", n*size)
+	l.elapse(2 * oneDay)
+	l.restart()
+	check("copied", n*size)
+	settle(proto.Reject, 1, large)
+	l.checkpoint()
+	check("with a large one", n*size+500_000)
+}
+
+func TestCopyOfALargeMessageCountsItsParts(t *testing.T) {
+	l := openBacklog(t, feature.Max, Options{}, proto.GroupSettings{})
+	body, upload := largeBody(limits.PartBytes+1, 1), l.do(&proto.UploadOpen{Topic: "t"}).Upload
+	for i, p := range parts(body) {
+		l.do(&proto.UploadPart{Upload: upload, Number: uint32(i), Data: p})
+	}
+	l.do(commitOf(upload, body, proto.NewMessage{RetentionDefault: true}))
+	l.do(copiesOf(100, proto.NewMessage{Retention: time.Hour}))
+	l.elapse(2 * oneDay)
+	l.restart()
+	want(t, "size in KiB", l.e.shard.Topics.ByName["t"].DeadLetterSize()>>10, limits.PartBytes>>10)
+}
+
 func TestDeadLettersCountInTheSizeOfTheirTopic(t *testing.T) {
 	const n, size = 100, 10_000
 	l := openBacklog(t, feature.Max, Options{}, proto.GroupSettings{})

@@ -1,6 +1,9 @@
 package shard
 
-import "tercet.dev/tercet/engine/internal/storage/store"
+import (
+	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/internal/storage/store"
+)
 
 func (sh *Shard) names() store.Names {
 	names := store.Names{}
@@ -20,6 +23,9 @@ func (sh *Shard) loadTopics() error {
 		if err := load(); err != nil {
 			return err
 		}
+	}
+	if sh.Store.Window == nil {
+		group.SampleDeadLetters(sh.Topics)
 	}
 	return nil
 }

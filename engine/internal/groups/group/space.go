@@ -26,7 +26,7 @@ func ReviewSpace(gs *Set, room uint64) (crowded map[string]proto.Crowding) {
 		if n*t.DeadLetterSize() <= room {
 			continue
 		}
-		if c := crowding(t); c.Bytes > room {
+		if c := crowding(gs.Topics, t); c.Bytes > room {
 			crowded[t.Name] = c
 		}
 	}
@@ -34,7 +34,7 @@ func ReviewSpace(gs *Set, room uint64) (crowded map[string]proto.Crowding) {
 }
 
 // crowding sizes a topic's delivered dead letters. Groups in which one message has failed share its payload.
-func crowding(t *topic.Topic) (c proto.Crowding) {
+func crowding(ts *topic.Set, t *topic.Topic) (c proto.Crowding) {
 	var most, sum, distinct uint64
 	for _, g := range Of(t).ByInc {
 		var info proto.GroupInfo
@@ -50,8 +50,21 @@ func crowding(t *topic.Topic) (c proto.Crowding) {
 			distinct += uint64(bits.OnesCount64(mask))
 		}
 	}
-	c.Bytes = max(most, min(sum, distinct)) * t.DeadLetterSize()
+	size := t.DeadLetterSize()
+	if !t.Sampled() && sum > 0 { // the topic's mean is no ground for a refusal
+		size, _ = ts.MeanSize(t, retainedOf(t))
+	}
+	c.Bytes = max(most, min(sum, distinct)) * size
 	return c
+}
+
+// SampleDeadLetters estimates the size of each topic's dead letters, once the groups and the copies are loaded.
+func SampleDeadLetters(ts *topic.Set) {
+	for _, t := range ts.ByInc { // the topics are independent, so map order does not matter
+		if retained := retainedOf(t); len(retained) > 0 {
+			ts.Sample(t, retained)
+		}
+	}
 }
 
 // retainedOf returns the messages that any group of a topic keeps as dead letters beyond their expiry.

@@ -140,6 +140,57 @@ func (t *Topic) DeadLetterSize() uint64 {
 	return t.Bytes() / max(t.published, 1)
 }
 
+// Sampled reports whether DeadLetterSize is based on dead letters, and not on all messages.
+func (t *Topic) Sampled() bool { return t.sampled > 0 }
+
+// sampleMax bounds the messages that MeanSize reads.
+const sampleMax = 32
+
+// MeanSize estimates the mean size of some dead letters from evenly spaced ones, and counts them all. It leaves out
+// those that it cannot read. It needs only the read lock.
+func (ts *Set) MeanSize(t *Topic, letters OffsetSet) (mean, n uint64) {
+	for _, mask := range letters {
+		n += uint64(bits.OnesCount64(mask))
+	}
+	stride := (n + sampleMax - 1) / sampleMax
+	var read, bytes, seen uint64
+	for _, word := range order.SortedKeys(letters) {
+		for off := range OffsetsIn(word, letters[word]) {
+			if seen++; seen%stride != stride/2 || t.Removed(off) {
+				continue
+			}
+			if size, err := ts.sizeAt(t, off); err == nil && size > 0 {
+				read, bytes = read+1, bytes+size
+			}
+		}
+	}
+	return bytes / max(read, 1), n
+}
+
+// sizeAt returns the size of a message, or of its copy, with the parts of a large one.
+func (ts *Set) sizeAt(t *Topic, off uint64) (uint64, error) {
+	if t.Copied.Has(off) {
+		var d proto.Delivery
+		_, size, err := ts.readCopy(t.Inc, off, &d, t.copyUploads[off] != 0)
+		if d.Large != nil {
+			return uint64(size) + uint64(d.Large.Bytes), err
+		}
+		return uint64(size), err
+	}
+	b, i, err := ts.BlockAt(t, nil, off)
+	if err != nil {
+		return 0, err
+	}
+	return b.SizeOf(i), nil
+}
+
+// Sample bases DeadLetterSize on the dead letters that a node finds when it starts.
+func (ts *Set) Sample(t *Topic, letters OffsetSet) {
+	if mean, n := ts.MeanSize(t, letters); mean > 0 {
+		t.sampled, t.sampledBytes = n, n*mean
+	}
+}
+
 func (t *Topic) withoutRemoved(word, mask uint64) uint64 {
 	for off := range OffsetsIn(word, mask) {
 		if t.Removed(off) {

@@ -200,7 +200,7 @@ type deadLetterCopies struct {
 	uncopied OffsetSet
 	// copyDue has, for a word of uncopied, a time before which none of its messages expires.
 	copyDue map[uint64]int64
-	// sampledBytes is the size of the sampled dead letters, which checkpoints have looked at since the node started.
+	// sampledBytes is the size of the sampled dead letters: those that the node started with, and those that checkpoints have looked at.
 	sampled, sampledBytes uint64
 	// copiesFrom is the value of Topic.First when a checkpoint last deleted the dead-letter copies of trimmed messages.
 	copiesFrom uint64
