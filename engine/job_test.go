@@ -337,3 +337,36 @@ func BenchmarkLocate(b *testing.B) {
 		})
 	}
 }
+
+// Two requests retry one cancelled message, and both have seen it cancelled before either restores it.
+func TestConcurrentRetriesRestoreOnce(t *testing.T) {
+	for _, others := range []int{0, 5, 100} {
+		l := openBacklog(t, feature.Level11, Options{}, proto.GroupSettings{})
+		published := l.do(copiesOf(others+2, unnamed)).Published
+		var restores []*proto.Job
+		for i := range others + 2 {
+			l.job(proto.CancelJob, published.ID(i))
+			restores = append(restores, l.restoreOf(published.ID(i)))
+		}
+		restore := func(c *proto.Job) errs.Code { return l.do(c).Codes[0] }
+		want(t, "the first", restore(restores[0]), errs.OK)
+		ds, _ := l.take(1)
+		l.settle(proto.Settle{Op: proto.Acknowledge}, ds...)
+		for i := range others {
+			want(t, "another message", restore(l.restoreOf(published.ID(i+2))), errs.OK)
+		}
+		l.restart()
+		want(t, "the second", restore(restores[0]), errs.AlreadyAcknowledged)
+		want(t, "ready", l.info().Ready, uint64(others))
+		want(t, "a slow request for another message succeeds at once", restore(restores[1]) == errs.OK, others < 100)
+		want(t, "and when it is repeated", restore(l.restoreOf(published.ID(1))), errs.OK)
+	}
+}
+
+// restoreOf returns the command with which the server takes back a cancelled message.
+func (l *testLog) restoreOf(id proto.MessageID) *proto.Job {
+	c := &proto.Job{Topic: "t", Group: "g", Op: proto.RetryJob, IDs: []proto.MessageID{id}, DryRun: true}
+	c.Restores = uint64(l.do(c).Count)
+	c.Op, c.DryRun = proto.RestoreJob, false
+	return c
+}

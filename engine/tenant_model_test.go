@@ -251,7 +251,7 @@ func (m *tenantModel) changeJob(x *keyedModelMessage) {
 	case x.state == proto.StateCancelled && delayed:
 		c.Op, x.state = proto.RetryJob, proto.StateAny
 	case x.state == proto.StateCancelled && m.expires[x] > m.now() && !x.removed && x.expiry != order.Never:
-		c.Op = proto.RestoreJob
+		c = m.l.restoreOf(x.d.ID)
 		m.requeue(x)
 	case !x.unfinished() || x.state == proto.StateLeased:
 		return

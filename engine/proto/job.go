@@ -32,12 +32,16 @@ const (
 //   - errs.Conflict if the group has set the message aside.
 //
 // After CancelJob and EraseJob, Result.RetryAfter is how long a worker that has received ahead may still start one of them.
+// Result.Count is the number of messages that the group has ever restored.
 type Job struct {
 	Topic, Group string
 	Op           JobOp
 	IDs          []MessageID
 	// DryRun only returns the codes.
 	DryRun bool
+	// Restores is, for RestoreJob, the Result.Count of a Job that was applied before the proposer's check. A message that
+	// may have been restored since then is not restored again, and gets errs.AlreadyAcknowledged.
+	Restores uint64
 }
 
 // Kind implements Command.
@@ -48,5 +52,9 @@ func (c *Job) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).
 
 func (c *Job) layout(f coder) coder {
 	f = f.text(&c.Topic, &c.Group).enum((*uint8)(&c.Op), uint8(CancelJob), uint8(EraseJob))
-	return f.flags(&c.DryRun).messageIDs(&c.IDs)
+	f = f.flags(&c.DryRun).messageIDs(&c.IDs)
+	if c.Op == RestoreJob {
+		f = f.uvarint(&c.Restores)
+	}
+	return f
 }

@@ -78,12 +78,14 @@ func applyJob(ctx context.Context, x *request.Context, c *proto.Job) *errs.Error
 	if code := reply.Codes[0]; code != errs.AlreadyAcknowledged {
 		return jobError(x, code)
 	}
+	// A restore is refused if another may have overtaken it, and then starts again from the message's state.
+	retries := c.Op == proto.RetryJob || c.Op == proto.RestoreJob && c.Restores != uint64(reply.Count)
 	// To cancel a cancelled message is no error, so that a client can repeat the request.
 	switch state, e := stateInGroup(ctx, x, c.IDs[0]); {
 	case e != nil, state == proto.StateCancelled && c.Op == proto.CancelJob:
 		return e
-	case state == proto.StateCancelled && c.Op == proto.RetryJob && x.NeedLevel(feature.Level11, "") == nil:
-		c.Op = proto.RestoreJob
+	case state == proto.StateCancelled && retries && x.NeedLevel(feature.Level11, "") == nil:
+		c.Op, c.Restores = proto.RestoreJob, uint64(reply.Count)
 		return applyJob(ctx, x, c)
 	default:
 		return errs.New(errs.Conflict, "the group has finished with the message: it is %s", state).WithHint("to run it again, send it again")

@@ -40,6 +40,7 @@ func ChangeJobs(sh *shard.Shard, c *proto.Job, res *proto.Result) error {
 		res.Codes = append(res.Codes, code)
 		sh.Groups.Pager.TrimInApply()
 	}
+	res.Count = int64(g.Leases.Restores())
 	sh.Store.DirtyBytes.Add(int64(24 * len(c.IDs)))
 	g.Polls.Recheck()
 	return nil
@@ -61,6 +62,9 @@ func changeJob(sh *shard.Shard, g *group.Group, c *proto.Job, id proto.MessageID
 	}
 	switch {
 	case l != nil && l.State() == life.Finished && c.Op == proto.RestoreJob && !g.Deployments.MayRestore(off, l.Dep()):
+		if g.Leases.RestoredSince(c.Restores, off) {
+			return errs.AlreadyAcknowledged, nil
+		}
 		if !c.DryRun {
 			g.Leases.Restore(off, l, nil, 0)
 		}
@@ -100,6 +104,9 @@ func changeUndelivered(sh *shard.Shard, g *group.Group, c *proto.Job, id proto.M
 	case g.Deployments.MayRestore(b.Base+uint64(i), b.Dep(i)):
 		return errs.Conflict, nil
 	case c.Op == proto.RestoreJob && !g.Undelivered(b, i, now):
+		if g.Leases.RestoredSince(c.Restores, b.Base+uint64(i)) {
+			return errs.AlreadyAcknowledged, nil
+		}
 		if !c.DryRun {
 			g.Leases.Restore(b.Base+uint64(i), nil, b, i)
 		}

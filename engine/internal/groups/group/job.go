@@ -1,6 +1,9 @@
 package group
 
 import (
+	"encoding/binary"
+	"slices"
+
 	"tercet.dev/tercet/engine/internal/groups/life"
 	"tercet.dev/tercet/engine/internal/storage/block"
 	"tercet.dev/tercet/engine/internal/storage/store"
@@ -66,9 +69,48 @@ func (l *Leases) Restore(off uint64, m *life.Message, b *block.Block, i uint32) 
 	if m == nil {
 		m = l.track(b, i)
 	}
+	l.restores.add(off)
+	g.dirty = true
 	g.Losses.offsets.Forget(off)
 	g.Stream.loseCount()
 	g.Unacked.Apply(off, m, m.Restore(l.nextEpoch(), g.now()))
+}
+
+// restores counts a group's restored messages, and lists the offsets of the last ones, oldest first.
+type restores struct {
+	count uint64
+	last  []uint64
+}
+
+// restoresMax bounds restores.last.
+const restoresMax = 32
+
+func (r *restores) add(off uint64) {
+	r.count, r.last = r.count+1, append(r.last[max(len(r.last)+1-restoresMax, 0):], off)
+}
+
+func (r *restores) append(b []byte) []byte {
+	b = binary.AppendUvarint(binary.AppendUvarint(b, r.count), uint64(len(r.last)))
+	for _, off := range r.last {
+		b = binary.AppendUvarint(b, off)
+	}
+	return b
+}
+
+func (r *restores) parse(row *proto.Reader) {
+	r.count = row.Uvarint()
+	for range row.Count(1) {
+		r.last = append(r.last, row.Uvarint())
+	}
+}
+
+// Restores counts the calls of Restore.
+func (l *Leases) Restores() uint64 { return l.restores.count }
+
+// RestoredSince reports whether the message at off may have been restored since Restores returned count.
+func (l *Leases) RestoredSince(count, off uint64) bool {
+	r, listed := &l.restores, uint64(len(l.restores.last))
+	return count > r.count || r.count-count > listed || slices.Contains(r.last[listed-(r.count-count):], off)
 }
 
 // Snooze ends a lease without counting a failure, and makes the message wait until the given time. With wholeKey it

@@ -17,6 +17,7 @@ type Leases struct {
 	// epoch numbers the leases. It never decreases, so receipts are unique.
 	epoch                         uint64
 	delivered, redelivered, acked uint64
+	restores                      restores
 
 	// claims is the index by concurrency key, or nil until it is needed.
 	claims *keyClaims

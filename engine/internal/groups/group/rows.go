@@ -34,6 +34,7 @@ const (
 	rowValkey = 1 << iota
 	rowVersion
 	rowTables
+	rowRestores
 	rowStreamFlags = iota
 )
 
@@ -79,12 +80,15 @@ func (g *Group) appendRowWith(b []byte, lost proto.Lost, offsets ledger.Losses) 
 		b = binary.AppendUvarint(b, unsorted)
 	}
 	tables := g.KeySettings.Len()+g.Delayed.cancelled.len() > 0
-	b = append(b, proto.Flags(g.Stream.valkey, g.version > 0, tables))
+	b = append(b, proto.Flags(g.Stream.valkey, g.version > 0, tables, g.Leases.restores.count > 0))
 	if g.version > 0 {
 		b = binary.AppendUvarint(b, g.version)
 	}
 	if tables {
 		b = binary.LittleEndian.AppendUint64(b, g.KeySettings.table.checksum()+g.Delayed.cancelled.checksum())
+	}
+	if g.Leases.restores.count > 0 {
+		b = g.Leases.restores.append(b)
 	}
 	b = binary.AppendUvarint(codec.AppendVarint(b, g.Stream.entriesRead), uint64(g.Consumers.LastNumber()))
 	if g.Cleanup.Active() {
@@ -141,6 +145,9 @@ func (gs *Set) Parse(t *topic.Topic, inc uint64, row []byte) (*Group, error) {
 	}
 	if f&rowTables != 0 {
 		r.Uint64() // loading them recomputes their checksum
+	}
+	if f&rowRestores != 0 {
+		g.Leases.restores.parse(&r)
 	}
 	g.Stream.valkey, g.Stream.entriesRead = f&rowValkey != 0, r.Varint()
 	g.Consumers.LoadLastNumber(uint32(r.UpTo(math.MaxUint32)))
