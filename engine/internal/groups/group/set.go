@@ -201,6 +201,9 @@ func (gs *Set) Drop(g *Group) {
 	gs.keyRated.put(g, false)
 	gs.announcing.put(g, false)
 	gs.Parking.set(g, nil)
+	if g.Rules().KeepsForFirstGroup {
+		g.Topic.SetUnclaimedAt(0)
+	}
 	gs.Large.list(g, listing{})
 	g.Cleanup.drop()
 	g.Keys.stop()
@@ -221,8 +224,8 @@ func (gs *Set) NoteAppended(t *topic.Topic, from uint64) {
 	if gs.Store.Fork != nil { // the entry that commits a script appends them again
 		return
 	}
+	gs.Unrouted.noteAppended(t, from) // it can create a group
 	gs.Parking.noteAppended(t, from)
-	gs.Unrouted.noteAppended(t, from)
 	for _, g := range slices.Backward(Of(t).cancelling) { // g may leave the list
 		g.Delayed.noteAppended(from)
 	}

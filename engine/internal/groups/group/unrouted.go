@@ -14,9 +14,12 @@ import (
 
 // Unrouted gives a topic without a group inventory.UnroutedGroup just before the first of its messages expires, because
 // only a group keeps dead letters and counts losses. A Valkey stream needs no group.
+//
+// The group must scan the backlog before then, so it is created earlier if that takes several log entries. The topic's
+// UnclaimedAt then remains, as the time at which the rest of the scan can no longer wait.
 type Unrouted struct {
 	gs *Set
-	// timers has the topics by UnclaimedAt, with their numbers as offsets.
+	// timers has the topics by dueAt, with their numbers as offsets. Those that are too early are set again.
 	timers order.Timers
 }
 
@@ -42,6 +45,7 @@ func (u *Unrouted) succeed(t *topic.Topic, name string) (g *Group, continued boo
 		u.gs.Drop(g)
 		return u.gs.create(t, name), false
 	}
+	t.SetUnclaimedAt(0)
 	g.Cleanup.Finish()
 	g.Fold()
 	g.Audit().CatchUp()
@@ -75,15 +79,26 @@ func (u *Unrouted) awaitsGroup(t *topic.Topic) bool {
 
 // noteAppended follows the append of messages from an offset on.
 func (u *Unrouted) noteAppended(t *topic.Topic, from uint64) {
+	lead := u.lead(t)
+	if lead > 0 && from>>segmentShift != t.Next()>>segmentShift {
+		u.schedule(t)
+	}
 	if !u.awaitsGroup(t) {
 		return
 	}
-	for from < t.Next() {
-		b, i, err := u.gs.Topics.BlockAt(t, nil, from)
+	first := int64(order.Never)
+	for off := from; off < t.Next(); {
+		b, i, err := u.gs.Topics.BlockAt(t, nil, off)
 		store.MustRead(err)
-		for ; i < b.Count; i, from = i+1, from+1 {
-			u.expectGroupBy(t, b.Expiry(i))
+		for ; i < b.Count; i, off = i+1, off+1 {
+			first = min(first, b.Expiry(i))
 		}
+	}
+	// A group that exists now notes these messages as they are appended, so they do not shorten the time for its scan.
+	if lead > 0 && first-lead <= u.gs.Store.Stamp.Cluster {
+		u.create(t)
+	} else {
+		u.expectGroupBy(t, first)
 	}
 }
 
@@ -100,37 +115,43 @@ func (u *Unrouted) noteStored(t *topic.Topic) {
 }
 
 func (u *Unrouted) expectGroupBy(t *topic.Topic, expiry int64) {
-	if expiry >= cmp.Or(t.UnclaimedAt(), order.Never) {
-		return
+	if expiry < cmp.Or(t.UnclaimedAt(), order.Never) {
+		t.SetUnclaimedAt(expiry)
+		u.schedule(t)
 	}
-	t.SetUnclaimedAt(expiry)
-	u.timers.Push(order.Timer{At: expiry, Off: t.Inc})
+}
+
+// scanLead is the time in ms allowed for scanning a segment. It leaves room for the scans of a few other groups.
+const scanLead = 4 * segmentLead
+
+// lead returns how long before its first expiry a topic gets the group.
+func (u *Unrouted) lead(t *topic.Topic) int64 {
+	if len(Of(t).ByInc) > 0 || !u.gs.Store.Rules().KeepsForFirstGroup {
+		return 0
+	}
+	return max(int64(t.Next()>>segmentShift-t.First()>>segmentShift)-segmentsPerEntry, 0) * scanLead
+}
+
+// dueAt returns when createDue has work for a topic that has an UnclaimedAt. Whatever makes that earlier must call
+// schedule, or a node that has restarted would act before the others.
+func (u *Unrouted) dueAt(t *topic.Topic) int64 { return t.UnclaimedAt() - u.lead(t) }
+
+func (u *Unrouted) schedule(t *topic.Topic) {
 	if len(u.timers) > 2*len(u.gs.Topics.ByInc)+64 {
-		timers := u.timers
-		u.timers = nil
-		for _, timer := range timers {
-			if u.topicOf(timer) != nil {
-				u.timers.Push(timer)
-			}
-		}
+		u.load()
+	} else if t.UnclaimedAt() != 0 {
+		u.timers.Push(order.Timer{At: u.dueAt(t), Off: t.Inc})
 	}
 }
 
-// load sets the timers of the stored topics.
+// load sets the timers of all topics anew.
 func (u *Unrouted) load() {
+	u.timers = nil
 	for _, t := range u.gs.Topics.ByInc { // the timers differ, so map order does not matter
-		if at := t.UnclaimedAt(); at != 0 {
-			u.timers.Push(order.Timer{At: at, Off: t.Inc})
+		if t.UnclaimedAt() != 0 {
+			u.timers.Push(order.Timer{At: u.dueAt(t), Off: t.Inc})
 		}
 	}
-}
-
-// topicOf returns the topic of a timer, or nil if that is stale.
-func (u *Unrouted) topicOf(timer order.Timer) *topic.Topic {
-	if t := u.gs.Topics.ByInc[timer.Off]; t != nil && t.UnclaimedAt() == timer.At {
-		return t
-	}
-	return nil
 }
 
 func (u *Unrouted) next() int64 {
@@ -140,23 +161,38 @@ func (u *Unrouted) next() int64 {
 	return u.timers[0].At
 }
 
-// createDue creates the groups that count what expires up to a time. Call it before the cluster time moves there.
+// createDue creates the groups that count what expires up to a time, and completes their scans. Call it before the
+// cluster time moves there.
 func (u *Unrouted) createDue(upTo int64) {
 	for u.timers.Due(upTo) {
-		t := u.topicOf(u.timers[0])
+		timer := u.timers[0]
 		u.timers.Pop()
-		if t == nil {
-			continue
+		switch t := u.gs.Topics.ByInc[timer.Off]; {
+		case t == nil || t.UnclaimedAt() == 0:
+		case timer.At != u.dueAt(t):
+			u.schedule(t)
+		case u.awaitsGroup(t) && u.hasLive(t):
+			u.create(t)
+		default:
+			t.SetUnclaimedAt(0)
+			if g := Of(t).ByName[inventory.UnroutedGroup]; g != nil && g.DeadLetters.parking != nil && g.Rules().KeepsForFirstGroup {
+				u.gs.Parking.readGroup(g, new(math.MaxInt))
+			}
 		}
-		t.SetUnclaimedAt(0)
-		b, _, err := u.gs.Topics.FirstLive(t, nil, 0, u.gs.Store.Stamp.Cluster, false)
-		store.MustRead(err)
-		if b == nil || !u.awaitsGroup(t) {
-			continue
-		}
-		// Its first messages expire in this entry, so the scan of its backlog cannot be left to later ones.
-		if g, _ := u.gs.Ensure(t, []byte(inventory.UnroutedGroup), false); g != nil && g.Rules().KeepsForFirstGroup {
-			u.gs.Parking.readGroup(g, new(math.MaxInt))
-		}
+	}
+}
+
+func (u *Unrouted) hasLive(t *topic.Topic) bool {
+	b, _, err := u.gs.Topics.FirstLive(t, nil, 0, u.gs.Store.Stamp.Cluster, false)
+	store.MustRead(err)
+	return b != nil
+}
+
+func (u *Unrouted) create(t *topic.Topic) {
+	scanBy := t.UnclaimedAt()
+	u.gs.Ensure(t, []byte(inventory.UnroutedGroup), false) // which resets that
+	if u.gs.Store.Rules().KeepsForFirstGroup {
+		t.SetUnclaimedAt(scanBy)
+		u.schedule(t)
 	}
 }

@@ -36,6 +36,7 @@ func (gs *Set) Upgrade(old *feature.Rules) {
 			gs.Unrouted.noteStored(t)
 		}
 	}
+	gs.Unrouted.load()
 }
 
 // recordPromises gives the unacknowledged messages of a topic with a maximum retention their times to be deleted.

@@ -33,7 +33,8 @@ func (t *Topic) SetUnclaimedAt(at int64) {
 	t.unclaimedAt = at
 }
 
-// UnclaimedAt returns the first expiry among the messages that were published while the topic had no group, or 0. A group resets it.
+// UnclaimedAt returns the first expiry among the messages that were published while the topic had no group, or 0. A group resets it,
+// except one that was created to scan those messages by then.
 func (t *Topic) UnclaimedAt() int64 { return t.unclaimedAt }
 
 // InferUsage derives the usage of a topic that predates feature level 4. It reads no payload,
