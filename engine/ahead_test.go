@@ -6,6 +6,7 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -16,6 +17,8 @@ func (l backlogLog) receiveWith(r proto.Receive) proto.Result {
 }
 
 func TestWhichGroupsReceiveAhead(t *testing.T) {
+	var prioritized proto.GroupSettings
+	settings.Groups.Find("priorities").Set(&prioritized, settings.Value{N: 1})
 	for name, c := range map[string]struct {
 		settings    proto.GroupSettings
 		concurrency int
@@ -26,6 +29,7 @@ func TestWhichGroupsReceiveAhead(t *testing.T) {
 		"four deliveries":       {settings: proto.GroupSettings{MaxDeliveries: 4}},
 		"ordered":               {settings: proto.GroupSettings{Ordered: true}},
 		"fair":                  {settings: proto.GroupSettings{Fair: true}},
+		"priorities":            {settings: prioritized},
 		"key concurrency":       {settings: proto.GroupSettings{KeyConcurrency: 100}},
 		"concurrency":           {settings: proto.GroupSettings{MaxConcurrency: 100}},
 		"a receive's own limit": {concurrency: 100},
