@@ -2,6 +2,7 @@ package engine
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -75,6 +76,38 @@ func TestBacklogWithoutAGroupIsScannedInSteps(t *testing.T) {
 				want(t, "dead letters and losses", fmt.Sprint(g.Parked, g.Lost.Total()), fmt.Sprint(parked, 0))
 			})
 		}
+	}
+}
+
+// The timers are local, and a node that starts derives them from the size of the backlog.
+func TestRestartDoesNotMoveTheUnroutedGroup(t *testing.T) {
+	more := copiesOf(500, proto.NewMessage{Retention: 2 * oneDay, RetentionDefault: true})
+	for name, change := range map[string]proto.Command{
+		"publish": more,
+		"purge":   &proto.Purge{Topic: "t"},
+		"xadd":    &proto.StreamAdd{Key: "t", By: proto.AddAuto, Fields: fieldsOf("f", "v")},
+		"delete":  &proto.GroupDelete{Topic: "t", Group: inventory.UnroutedGroup},
+	} {
+		var hashes [2][]any
+		for node := range hashes {
+			l := backlogLog{openTest(t, Options{}), t}
+			l.initLevel(feature.Level11)
+			expiry := l.now.Cluster + oneDay.Milliseconds()
+			publishBlocks(l.testLog, 20, 512, false)
+			for _, left := range []int64{1000, 40} { // before and after the group is created
+				for l.now.Cluster = max(l.now.Cluster, expiry-left-200); l.now.Cluster < expiry-left; l.elapse(10 * time.Millisecond) {
+					hashes[node] = append(hashes[node], l.fullHash())
+				}
+				l.apply(change, more, more, more)
+				if node == 1 {
+					l.restart()
+				}
+			}
+			l.elapse(time.Second)
+			hashes[node] = append(hashes[node], l.fullHash())
+			l.close()
+		}
+		want(t, name+": the hashes agree", slices.Equal(hashes[0], hashes[1]), true)
 	}
 }
 
