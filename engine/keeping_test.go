@@ -338,6 +338,80 @@ func TestUndeliveredDeadLettersShareACount(t *testing.T) {
 	want(t, "share of the room", l.info().ParkedUndeliveredPercent, 50)
 }
 
+// shedTo sheds until the dead letters are within their limits.
+func (l backlogLog) shedTo(room uint64) {
+	l.t.Helper()
+	for l.e.MayShed(room) {
+		if l.do(&proto.Shed{Room: room}).Count == 0 {
+			l.t.Fatal("the dead letters exceed a limit, and none is shed")
+		}
+	}
+}
+
+// parkedIn returns the number of dead letters in each group, which is named as topic/group.
+func (l backlogLog) parkedIn(groups ...string) string {
+	var parked []int
+	for _, name := range groups {
+		topic, group, _ := strings.Cut(name, "/")
+		a, err := l.e.Query(proto.Query{Kind: proto.QueryGroup, Topic: topic, Group: group})
+		want(l.t, name, err, nil)
+		parked = append(parked, int(a.Groups[0].Parked))
+	}
+	return fmt.Sprint(parked)
+}
+
+func TestUndeliveredPayloadsCountOnce(t *testing.T) {
+	for level, fates := range map[uint32][2]string{
+		feature.Level10: {"[100 100 100 0]", "[100 100 30 0]"},
+		feature.Level11: {"[100 100 100 150]", "[100 100 100 130]"},
+	} {
+		l := openBacklog(t, level, Options{}, proto.GroupSettings{})
+		job := proto.NewMessage{RetentionDefault: true, Body: make([]byte, 1000)}
+		other := copiesOf(150, job)
+		other.Topic = "u"
+		l.apply(&proto.GroupSet{Topic: "t", Group: "h", Create: true}, &proto.GroupSet{Topic: "t", Group: "i", Create: true},
+			&proto.GroupSet{Topic: "u", Group: "g", Create: true}, copiesOf(100, job), other)
+		l.elapse(2 * oneDay)
+		size := l.info().ParkedUndeliveredBytes / 100
+		shed := func(room uint64) string {
+			l.shedTo(room * size)
+			return l.parkedIn("t/i", "t/h", "t/g", "u/g")
+		}
+		if level == feature.Level11 {
+			l.e.ReviewDeadLetters(350 * size)
+			want(t, "share of the room", l.info().ParkedUndeliveredPercent, 50)
+		}
+		want(t, "room for all payloads", shed(300), fates[0])
+		want(t, "the largest topic loses", shed(230), fates[1])
+		if level == feature.Level11 {
+			want(t, "each group of a topic loses", shed(60), "[60 60 60 0]")
+		}
+	}
+}
+
+func TestOnlyUndeliveredDeadLettersShareTheCount(t *testing.T) {
+	for _, slots := range []int{0, -1} {
+		l := openBacklog(t, feature.Level11, Options{residentSlots: slots}, proto.GroupSettings{})
+		l.do(copiesOf(100, unnamed))
+		ds, _ := l.take(100)
+		l.settle(proto.Settle{Op: proto.Reject}, ds...)
+		large, many := copiesOf(10, proto.NewMessage{RetentionDefault: true, Body: make([]byte, 10_000)}), copiesOf(50, unnamed)
+		large.Topic, many.Topic = "large", "many"
+		l.apply(&proto.GroupSet{Topic: "large", Group: "g", Create: true}, &proto.GroupSet{Topic: "many", Group: "g", Create: true},
+			copiesOf(1, unnamed), large, many)
+		l.elapse(2 * oneDay)
+		shed := func(limit uint64) string {
+			l.e.shard.Groups.SharedUndeliveredCountMax = limit
+			l.shedTo(1 << 40)
+			return l.parkedIn("t/g", "large/g", "many/g")
+		}
+		want(t, "at the limit", shed(61), "[101 10 50]")
+		want(t, "the group with the most loses", shed(41), "[101 10 30]")
+		l.do(&proto.Parked{Topic: "many", Group: "g", Op: proto.Redrive, Max: 25})
+		want(t, "redriven messages do not count", shed(16), "[101 10 5]")
+	}
+}
+
 func TestGroupsCrowdATopicTogether(t *testing.T) {
 	const n, size = 100, 10_000
 	for _, same := range []bool{false, true} {
@@ -356,6 +430,48 @@ func TestGroupsCrowdATopicTogether(t *testing.T) {
 		_, crowded := l.e.ReviewDeadLetters(n * size * 3 / 4)["t"]
 		want(t, "crowded", crowded, !same)
 	}
+}
+
+func TestSmallDeadLettersDoNotCrowdATopicOfLargeMessages(t *testing.T) {
+	const n, size = 200, 1000
+	l := openBacklog(t, feature.Max, Options{}, proto.GroupSettings{})
+	large := proto.NewMessage{RetentionDefault: true, Body: make([]byte, 500_000)}
+	settle := func(op proto.SettleOp, n int, m proto.NewMessage) {
+		l.do(copiesOf(n, m))
+		ds, _ := l.take(n)
+		l.settle(proto.Settle{Op: op}, ds...)
+	}
+	for range 20 {
+		settle(proto.Acknowledge, 1, large)
+	}
+	settle(proto.Reject, n, proto.NewMessage{RetentionDefault: true, Body: make([]byte, size)})
+	check := func(when string, bytes uint64) {
+		t.Helper()
+		want(t, when+": crowded with room", len(l.e.ReviewDeadLetters(bytes*5/4)), 0)
+		want(t, when+": crowded without", len(l.e.ReviewDeadLetters(bytes*3/4)), 1)
+	}
+	check("before a checkpoint", n*size)
+	l.restart()
+	check("after a restart", n*size)
+	l.elapse(2 * oneDay)
+	l.restart()
+	check("copied", n*size)
+	settle(proto.Reject, 1, large)
+	l.checkpoint()
+	check("with a large one", n*size+500_000)
+}
+
+func TestCopyOfALargeMessageCountsItsParts(t *testing.T) {
+	l := openBacklog(t, feature.Max, Options{}, proto.GroupSettings{})
+	body, upload := largeBody(limits.PartBytes+1, 1), l.do(&proto.UploadOpen{Topic: "t"}).Upload
+	for i, p := range parts(body) {
+		l.do(&proto.UploadPart{Upload: upload, Number: uint32(i), Data: p})
+	}
+	l.do(commitOf(upload, body, proto.NewMessage{RetentionDefault: true}))
+	l.do(copiesOf(100, proto.NewMessage{Retention: time.Hour}))
+	l.elapse(2 * oneDay)
+	l.restart()
+	want(t, "size in KiB", l.e.shard.Topics.ByName["t"].DeadLetterSize()>>10, limits.PartBytes>>10)
 }
 
 func TestDeadLettersCountInTheSizeOfTheirTopic(t *testing.T) {
