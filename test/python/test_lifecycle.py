@@ -1,20 +1,27 @@
 """Tests a worker's slots, time limits, health check and shutdown."""
 
+import asyncio
 import json
 import os
 import socket
 import subprocess
+import threading
 import time
 import unittest
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from types import SimpleNamespace
 
 from support import http, receive, start, until
 from tercet_queue import Topic
 from tercet_queue.client import client
+from tercet_queue.consumer import Consumer
 from tercet_queue.handler import handlers
+from tercet_queue.jobs import Jobs
 from tercet_queue.poll import Poller
+from tercet_queue.slots import Slots
+from tercet_queue.suspects import Suspects
 
 HEALTH_PORT = int(os.environ["FREE_PORT"])
 
@@ -251,6 +258,32 @@ class Lifecycle(WorkerCase):
         self.assertEqual(second.send(3), self.call().id)
         call.socket.close()
         self.assertEqual(ids[1], self.call().id)
+
+    def test_a_suspect_that_waits_for_a_slot_keeps_its_last_delivery(self) -> None:
+        topic = self.topic(deliveries=2)
+        id = topic.send(1)
+        headers = {"Accept": "application/json", "Vqs-Visibility-Timeout-Seconds": "1"}
+        http.post(f"/api/v3/topic/{topic.name}/consumer/g", headers=headers)
+        topic.handler("g", lease=2)(lambda payload: None)
+        handler = handlers.pop((topic.name, "g"))
+
+        async def without_slots() -> Jobs:
+            return Jobs(handler, 1, Slots(0), Suspects(), ThreadPoolExecutor(), print)
+
+        jobs, stopping = asyncio.run(without_slots()), threading.Event()
+        consumer = Consumer(jobs, 1, stopping, receive_ahead=False)
+        with (
+            closing(consumer.poller),
+            jobs.leases.renewing(False),
+            ThreadPoolExecutor() as threads,
+        ):
+            threads.submit(consumer.receive)
+            try:
+                until(jobs.count)
+                await_state(topic, id, "ready")  # a confirmed lease ends as "parked"
+            finally:
+                stopping.set()
+                jobs.stop()
 
     def test_an_interrupted_job_is_handed_back_after_its_cleanup(self):
         for kind in "cleaning_thread", "cleaning_coroutine":

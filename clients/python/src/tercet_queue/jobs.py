@@ -106,18 +106,21 @@ class Jobs:
                 rejection = backoff(delivery), CULPRIT_REASON, REJECT
                 self._settle(self.leases.release, delivery, *rejection)
             return False
-        admitted = self.suspects.admit(delivery)
-        if admitted and (not delivery.suspect or self.leases.confirm(delivery)):
+        if self.suspects.admit(delivery):
             return True
         with self.changed:
             self._settle(self.leases.hand_off, delivery, postponement(delivery))
         return False
 
     def add(self, batch: list[Delivery]) -> None:
-        """Renew the leases of received messages from now on."""
+        """Renew the leases of received messages from now on.
+
+        That of a suspect waits for its start, because a renewal would confirm it.
+        """
+        renewed = (d for d in batch if not d.suspect)
         with self.changed:
             self.unstarted.update(batch)
-            self.leases.held.update(dict.fromkeys(batch, time.monotonic()))
+            self.leases.held.update(dict.fromkeys(renewed, time.monotonic()))
             if self.stopping:
                 self.stop()
 
@@ -148,11 +151,10 @@ class Jobs:
         """Run added messages, each of which has a slot."""
         if self.stopping:
             return
-        if self.handler.is_async:
-            self.loop.call_soon_threadsafe(self._spawn, batch, context=self.context)
-        else:
-            for delivery in batch:
-                self.threads.submit(self._run, delivery)
+        self._submit([d for d in batch if not d.suspect])
+        for delivery in batch:
+            if delivery.suspect:
+                self._start_suspect(delivery)
 
     def stop(self) -> None:
         """Start no more handlers, and give their messages back."""
@@ -202,6 +204,30 @@ class Jobs:
         cutoff = time.monotonic() - self.handler.timeout - seconds
         with self.changed:
             return {d for d, started in self.running.items() if started < cutoff}
+
+    def _start_suspect(self, delivery: Delivery) -> None:
+        if self.stopping or not self.leases.confirm(delivery):
+            self._refuse(delivery, postponement(delivery))
+            return
+        with self.changed:
+            if delivery in self.unstarted:
+                self.leases.held[delivery] = time.monotonic()
+        self._submit([delivery])
+
+    def _refuse(self, delivery: Delivery, delay: int) -> None:
+        """Free a message's slot, and hand it off unless `stop` has given it back."""
+        with self.changed:
+            if delivery in self.unstarted:
+                self.unstarted.remove(delivery)
+                self._settle(self.leases.hand_off, delivery, delay)
+        self.slots.release(1)
+
+    def _submit(self, batch: list[Delivery]) -> None:
+        if self.handler.is_async:
+            self.loop.call_soon_threadsafe(self._spawn, batch, context=self.context)
+        else:
+            for delivery in batch:
+                self.threads.submit(self._run, delivery)
 
     def _spawn(self, batch: list[Delivery]) -> None:
         for delivery in batch:
