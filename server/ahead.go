@@ -10,9 +10,7 @@ import (
 var moreAhead = []string{"1"}
 
 // receivesAhead reports whether the backend can tell a worker to receive ahead, and take back what it has not started.
-func (x *exchange) receivesAhead() bool {
-	return x.Cluster != nil && x.Cluster.FeatureLevel() >= feature.Level11
-}
+func (x *exchange) receivesAhead() bool { return x.HasLevel(feature.Level11) }
 
 // readUnstarted turns a release into a return if the request has wire.HeaderUnstarted.
 func (x *exchange) readUnstarted(s *proto.Settle) *errs.Error {

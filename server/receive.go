@@ -215,7 +215,7 @@ func (x *exchange) proposeReceive(p raft.Proposal) ([]proto.Delivery, *errs.Erro
 	if len(reply.Deliveries) == 0 && p.Wait > 0 && x.Draining() {
 		return nil, errs.New(errs.Draining, "the node is shutting down and has ended the long poll")
 	}
-	if reply.Count == proto.MoreAhead {
+	if reply.Count == proto.MoreAhead && x.receivesAhead() {
 		x.W.Header()[wire.HeaderReceiveAhead] = moreAhead
 	}
 	return reply.Deliveries, nil

@@ -24,7 +24,7 @@ func (x *exchange) offerSuspects(messages []proto.Delivery) {
 }
 
 // readInterrupted turns a release into an interruption if the request has wire.HeaderInterrupted. On the gateway and
-// at earlier feature levels it stays a release.
+// while any cell has an earlier feature level, it stays a release.
 func (x *exchange) readInterrupted(s *proto.Settle) *errs.Error {
 	n, e := numberHeader(x.R.Header, wire.HeaderInterrupted, 0, 1, 0)
 	if e != nil || n == 0 {
@@ -33,7 +33,7 @@ func (x *exchange) readInterrupted(s *proto.Settle) *errs.Error {
 	if s.Op != proto.Release {
 		return errs.New(errs.InvalidHeader, `%s needs "release": true, a timeout of at most an hour, and no other kind of release`, wire.HeaderInterrupted)
 	}
-	if x.Cluster != nil && x.Cluster.FeatureLevel() >= feature.Level11 {
+	if x.HasLevel(feature.Level11) {
 		s.Op = proto.Interrupt
 	}
 	return nil

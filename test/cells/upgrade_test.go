@@ -4,6 +4,8 @@ package cells
 
 import (
 	"fmt"
+	"net/http"
+	"net/url"
 	"testing"
 
 	"tercet.dev/tercet/engine/feature"
@@ -69,4 +71,39 @@ func TestCellsOfTheLastReleaseUpgradeOneByOne(t *testing.T) {
 		root.publish("t", "x")
 		equal(t, "messages", in.at(1).consume("t", "g"), "x")
 	}
+}
+
+// The first cell is at level 11 and the second at 10, as after a finalize that has reached only one.
+func TestWorkersNeedTheLevelOfEveryCell(t *testing.T) {
+	in := start(t, 1)
+	in.binary = harness.BinaryOfRelease(t, "0.12.0")
+	root, added := in.at(0), in.newCluster(1, 1)
+	in.Start(added.Nodes[0])
+	added.WaitInSync(added.Zones()...)
+	root.cli("", "cell add "+added.Nodes[0].URL())
+	in.cells = append(in.cells, added)
+	in.awaitAll()
+	for _, topic := range []string{"first", "moved"} {
+		root.ok("PUT /v1/topics/"+topic+"/groups/g", "{}")
+	}
+	root.move("moved", 1)
+	root.awaitDrained("moved")
+	receive := func(topic string, header ...string) response {
+		root.publish(topic, "x")
+		root.publish(topic, "x")
+		return root.do("POST /api/v3/topic/"+topic+"/consumer/g", "", append(header, "Accept", wire.MediaJSON)...)
+	}
+	type leases struct {
+		Messages []struct{ ReceiptHandle string }
+	}
+	lease := "PATCH /api/v3/topic/moved/consumer/g/lease/" + url.PathEscape(parse[leases](receive("moved")).Messages[0].ReceiptHandle)
+	interrupted := root.do(lease, `{"visibilityTimeoutSeconds":0,"release":true}`, wire.HeaderInterrupted, "1")
+	equal(t, "the status of an interruption", interrupted.status, http.StatusOK)
+	equal(t, "the status of a receive ahead", receive("moved", wire.HeaderReceiveAhead, "1").status, http.StatusNoContent)
+	equal(t, "the invitation", receive("first").header.Get(wire.HeaderReceiveAhead), "")
+
+	in.at(1).Binary = harness.Binary(t)
+	in.restart(1)
+	root.cli("", "cluster finalize")
+	in.until("the invitation", func() error { return differs(receive("moved").header.Get(wire.HeaderReceiveAhead), "1") })
 }

@@ -50,6 +50,14 @@ func (r *Router) Admit(response http.Header, in *http.Request, topic string, nee
 // Forwards implements request.Cells.
 func (r *Router) Forwards() bool { return r.net.View().Cells != nil && r.net.HasQuorum() }
 
+// LowestLevel implements request.Cells.
+func (r *Router) LowestLevel() uint32 {
+	if v := r.net.View(); len(v.Cells) > 1 { // a cell without others records no level
+		return min(v.Level(), r.node.FeatureLevel())
+	}
+	return r.node.FeatureLevel()
+}
+
 // Tokens returns the node as the source of stored tokens. It gives none before the node knows the
 // other cells, because Admit cannot tell until then whether they are out of date.
 func (r *Router) Tokens() auth.Backend { return tokenSource{r.node, r.net} }

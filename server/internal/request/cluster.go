@@ -52,6 +52,8 @@ type Cells interface {
 	EpochPrefix(topic string) string
 	// Forwards reports whether this node can send requests to other cells.
 	Forwards() bool
+	// LowestLevel is the feature level that every cell is known to have reached.
+	LowestLevel() uint32
 	// MembersOf returns the nodes of the cell that stores a message.
 	MembersOf(id proto.MessageID) []raft.NodeStatus
 	// NoteUnavailable sets cellhttp.HeaderUnavailable if a cell of the topic is down.
@@ -71,6 +73,14 @@ func (env *Env) classify() {
 	env.Cluster, _ = env.Backend.(Cluster)
 	env.Cells, _ = env.Backend.(Cells)
 	env.Gateway, _ = env.Backend.(Gateway)
+}
+
+// HasLevel reports whether whichever cell gets a command has a feature level. The gateway has none.
+func (env *Env) HasLevel(level uint32) bool {
+	if env.Cells != nil {
+		return env.Cells.LowestLevel() >= level
+	}
+	return env.Cluster != nil && env.Cluster.FeatureLevel() >= level
 }
 
 // NeedCluster returns an error at the gateway, and at a node that has not joined. what names the feature in the error.
