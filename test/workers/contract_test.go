@@ -54,6 +54,8 @@ type scenario struct {
 // scenarios run on a single node, which holds no election, so only their own faults can repeat a message. The longest come first.
 var scenarios = []scenario{
 	{"silent-node", silentNode},
+	{"alone-without-new-jobs", aloneWithoutNewJobs},
+	{"alone-after-running-job", aloneAfterRunningJob},
 	{"proven-culprit", provenCulprit},
 	{"one-suspect", oneSuspect},
 	{"bad-responses", badResponses},

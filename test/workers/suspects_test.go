@@ -135,3 +135,71 @@ func provenCulprit(r *rig) {
 	}
 	r.complete(r.publish(1), 1)
 }
+
+// lastChanceBesideAJob lets a worker run one job, and then receive a message that one more expired lease would make a
+// dead letter. It returns that message's ID and the job.
+func (r *rig) lastChanceBesideAJob(leaseSeconds int) (id string, running *call) {
+	r.setGroup(api.Settings{})
+	id = r.publish(0)
+	for range limits.ExpiredLeasesMax - 1 {
+		r.expireLeases(1)
+	}
+	handOff := r.hold()
+	r.startWorker(settings{concurrency: 4, leaseSeconds: leaseSeconds})
+	running = r.expect(r.publish(1), 1)
+	handOff()
+	return id, running
+}
+
+// observe returns the requests of some kinds, as they arrive.
+func (r *rig) observe(ops ...operation) <-chan *request {
+	seen := make(chan *request, 1000)
+	r.intercept(func(q *request) {
+		if slices.Contains(ops, q.op) {
+			seen <- q
+		}
+		q.forward()
+	})
+	return seen
+}
+
+// A message that runs alone waits for the running job. Until then its lease is not renewed, so a crash would not count against it.
+func aloneAfterRunningJob(r *rig) {
+	requests := r.observe(opRenew, opAcknowledge)
+	id, running := r.lastChanceBesideAJob(600)
+	renewal := await(r, "the running job's renewal", requests)
+	running.succeed()
+	r.awaitState(running.id, "acknowledged")
+	r.complete(id, limits.ExpiredLeasesMax)
+	var acknowledged []string
+	for len(acknowledged) < 2 {
+		if q := await(r, "an acknowledgement", requests); q.op == opAcknowledge {
+			acknowledged = append(acknowledged, q.receipt)
+		}
+	}
+	named := renewal.URL.Path + string(renewal.body)
+	if !strings.Contains(named, acknowledged[0]) || strings.Contains(named, acknowledged[1]) {
+		r.Errorf("the first renewal is %s, want only that of the running job, %s", named, acknowledged[0])
+	}
+}
+
+// It does not wait for the end of a long job. No new job starts beside it, and the worker does not keep receiving any.
+func aloneWithoutNewJobs(r *rig) {
+	renewals := r.observe(opRenew)
+	id, running := r.lastChanceBesideAJob(6)
+	alone := r.expect(id, limits.ExpiredLeasesMax)
+	running.succeed()
+	r.awaitState(running.id, "acknowledged")
+	next := r.publish(2)
+	for range len(renewals) + 2 {
+		await(r, "a renewal", renewals)
+	}
+	if len(r.handler.calls) > 0 {
+		r.Fatal("a new job has started beside the message that runs alone")
+	}
+	if n := r.awaitState(next, "ready").Deliveries; n > 2 {
+		r.Errorf("the new job was received %d times, by more than the polls in flight", n)
+	}
+	alone.succeed()
+	r.complete(next, 1)
+}

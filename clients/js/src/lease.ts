@@ -39,6 +39,8 @@ export class Lease {
   renewedAt: number;
   confirmedAt: number;
   lost = false;
+  /** Set for a suspect until `confirm`. It is not renewed, because that would confirm it. */
+  offered = false;
   /** Set once the lease is being ended. It is renewed until that succeeds. */
   ended: Promise<void> | undefined;
 
@@ -95,6 +97,8 @@ export class Lease {
   /** Renews a suspect's lease, which counts against it from then on. It reports whether the handler may start. */
   async confirm(): Promise<boolean> {
     const failure = await extend(route, this.group, this.message, this.group.leaseSeconds);
+    this.offered = false;
+    if (!failure) this.confirmedAt = performance.now();
     return !failure || failure.code === "extend_past_expiry";
   }
 
@@ -181,7 +185,7 @@ function renewDue(except?: Lease): void {
   const due = new Map<Group, Lease[]>();
   held.forEach((lease) => {
     const interval = Math.min((lease.group.leaseSeconds * 1000) / 3, RENEWAL_INTERVAL_MAX_MS);
-    if (lease === except || lease.lost || now - lease.renewedAt < interval) return;
+    if (lease === except || lease.lost || lease.offered || now - lease.renewedAt < interval) return;
     lease.renewedAt = now;
     if (!due.get(lease.group)?.push(lease)) due.set(lease.group, [lease]);
   });

@@ -11,8 +11,10 @@
 // While all groups with a backlog allow it, the worker receives ahead instead of reserving slots. It keeps a buffer of
 // as many messages as it has just finished, so that no slot waits for a receive. What stays there is given back.
 //
-// A worker holds one suspect at a time, beside its other jobs. It hands back further ones with a delay.
+// A worker holds one suspect at a time, beside its other jobs. It hands back further ones with a delay. While it
+// holds one that runs alone, it receives nothing, and hands back the messages that it has not started.
 import { setMaxListeners } from "node:events";
+import { setTimeout as sleep } from "node:timers/promises";
 import { Ahead, BUFFERED_MAX_MS } from "./ahead.js";
 import { isUntrusted } from "./ca.js";
 import { Interruption } from "./cancelled.js";
@@ -26,7 +28,7 @@ import { backoffSeconds, runJob } from "./job.js";
 import { Lease } from "./lease.js";
 import { receive, WAIT_SECONDS } from "./receive.js";
 import type { Delivery, Group, Poll, Received } from "./receive.js";
-import { CULPRIT_FROM, CULPRIT_REASON, mayRunTogether, postponeSeconds } from "./suspects.js";
+import { CULPRIT_FROM, CULPRIT_REASON, mayRunTogether, OTHERS_WAIT_SECONDS_MAX, postponeSeconds, runsAlone } from "./suspects.js";
 
 const REJECTED = ["unauthorized", "forbidden", "invalid_name", "invalid_header"];
 /** The receives that a group with a backlog has in flight, unless it receives ahead. */
@@ -77,7 +79,12 @@ type Job = {
 // All calls of `consume` and `runWorker` in a process are one worker, because a job that kills one kills them all.
 /** The jobs that have had expired leases, and may run. */
 const doubtful = new Set<Job>();
+/** The one of them that runs alone. */
+let sole: Job | undefined;
 const allSources = new Set<Source>();
+const schedulers = new Set<Scheduler>();
+
+const isShutOut = (job: Job): boolean => sole !== undefined && sole !== job;
 
 export type Health = { status: "ok" | "stopping"; running: number; stuck: number; connected: boolean; reason?: string };
 
@@ -125,6 +132,7 @@ export class Scheduler {
     const stopped = new Promise((resolve) => this.stopping.signal.addEventListener("abort", resolve));
     const drained = new Promise<void>((resolve) => (this.onDrained = resolve));
     signal?.addEventListener("abort", stop);
+    schedulers.add(this);
     this.sources.forEach((source) => allSources.add(source));
     linkGroups();
     this.plan();
@@ -140,6 +148,7 @@ export class Scheduler {
     await within(2, drained);
     this.jobs.forEach((job) => this.end(job, job.lease.interrupt(reason.message)));
     await within(5, drained);
+    schedulers.delete(this);
     if (this.failure) throw this.failure;
   }
 
@@ -175,12 +184,13 @@ export class Scheduler {
       if (this.jobs.size === 0 && !this.isPolling()) this.onDrained();
       return;
     }
+    if (sole) this.handBackWaiting(isShutOut);
     this.startWaiting();
     const alone = this.sources.length === 1;
     const busy = this.idlePolls.signal.aborted;
-    const buffering = this.fillBuffer();
+    const buffering = !sole && this.fillBuffer();
     const ready = this.sources.filter((s) => {
-      if (s.pause || s.used >= s.limit || s.ahead.requested > 0) return false;
+      if (sole || s.pause || s.used >= s.limit || s.ahead.requested > 0) return false;
       return s.backlog ? !buffering && s.receives < RECEIVES_MAX : s.receives === 0;
     });
     let sharing = ready.filter((source) => alone || source.backlog).length;
@@ -372,6 +382,7 @@ export class Scheduler {
     for (const message of messages) {
       const job = { source, message, lease: new Lease(source.group, message), kept: false, invited: false, startBy: Infinity };
       this.jobs.add(job);
+      job.lease.offered = message.suspect;
       if (message.expiredLeases === 0) {
         admitted.push(job);
       } else if (message.expiredLeases >= CULPRIT_FROM) {
@@ -379,6 +390,7 @@ export class Scheduler {
         this.end(job, job.lease.release(backoffSeconds(message), CULPRIT_REASON, true));
       } else if ([...doubtful].every((other) => mayRunTogether(message, other.message))) {
         doubtful.add(job);
+        if (runsAlone(message)) sole = job;
         admitted.push(job);
       } else {
         this.end(job, job.lease.postpone(postponeSeconds(message)));
@@ -390,6 +402,9 @@ export class Scheduler {
   private forget(job: Job): void {
     this.jobs.delete(job);
     doubtful.delete(job);
+    if (job !== sole) return;
+    sole = undefined;
+    schedulers.forEach((scheduler) => scheduler.planSoon());
   }
 
   private enqueue(job: Job): void {
@@ -401,7 +416,7 @@ export class Scheduler {
     const starting: Job[] = [];
     for (const job of this.waiting.splice(0)) {
       const { source } = job;
-      if (starting.length < this.free && source.used - source.waiting < source.limit) {
+      if (starting.length < this.free && source.used - source.waiting < source.limit && !isShutOut(job)) {
         source.waiting--;
         starting.push(job);
         this.endTurn(source);
@@ -434,14 +449,18 @@ export class Scheduler {
 
   private async start(job: Job): Promise<void> {
     const { source, message, lease } = job;
+    if (job === sole) {
+      job.startBy = Infinity; // `confirm` learns of a cancellation
+      await this.waitForOthers(source);
+    }
     const refused = message.suspect && !(await lease.confirm());
     const began = performance.now();
     if (refused) {
       this.end(job, lease.postpone(postponeSeconds(message)));
     } else if (this.health.status === "stopping" || lease.lost) {
       this.giveBack(job);
-    } else if (began >= job.startBy) {
-      void this.handBack(job); // it may have been cancelled
+    } else if (began >= job.startBy || isShutOut(job)) {
+      void this.handBack(job); // after `startBy`, it may have been cancelled
     } else {
       let stuck: Promise<unknown> | undefined;
       this.health.running++;
@@ -455,6 +474,13 @@ export class Scheduler {
     this.free++;
     source.used--;
     this.planSoon();
+  }
+
+  /** Waits for the handlers that are running in the process. The lease is not renewed meanwhile. */
+  private async waitForOthers({ group }: Source): Promise<void> {
+    const deadline = performance.now() + Math.min(OTHERS_WAIT_SECONDS_MAX, group.leaseSeconds / 2) * 1000;
+    const othersRun = (): boolean => [...schedulers].some(({ health }) => health.running > 0);
+    while (othersRun() && !this.stopped.aborted && performance.now() < deadline) await sleep(FULL_TICK_MS);
   }
 
   private end(job: Job, leaseEnded: Promise<void>): void {

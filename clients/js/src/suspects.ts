@@ -8,6 +8,13 @@ export const SUSPECT_FROM = 2;
 export const CULPRIT_FROM = 5;
 export const CULPRIT_REASON = `its worker ended each time: ${CULPRIT_FROM} leases in a row expired without a result`;
 const POSTPONE_SECONDS_MAX = 10;
+/** A message that runs alone waits at most this long for the running jobs. */
+export const OTHERS_WAIT_SECONDS_MAX = 10;
+
+/** Reports whether one more expired lease would make the message a dead letter. */
+export function runsAlone({ expiredLeases }: Delivery): boolean {
+  return expiredLeases === CULPRIT_FROM - 1;
+}
 
 /** A suspect with one expired lease is on its last delivery, and the job that ended its worker may be no suspect yet. */
 function excludes(message: Delivery, other: Delivery): boolean {

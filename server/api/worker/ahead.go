@@ -77,12 +77,13 @@ func (r *run) receiveAhead(ctx, handlers context.Context) (invited bool, failure
 	)
 	defer expiry.Stop()
 	for invited = true; ; {
-		for len(buffer) > 0 && (ctx.Err() != nil || time.Since(buffer[0].askedAt) >= limits.BufferedMax) {
+		halted := ctx.Err() != nil || r.Suspects.alone.Load() != nil
+		for len(buffer) > 0 && (halted || time.Since(buffer[0].askedAt) >= limits.BufferedMax) {
 			r.returnAll(ctx, buffer[0].messages)
 			waiting, buffer, invited = waiting-len(buffer[0].messages), buffer[1:], false
 		}
 		// A worker with one slot has one receive in flight, and so keeps the messages' order.
-		for size := r.quick.recent(); invited && size > 0 && ctx.Err() == nil && (receives == 0 || r.Concurrency > 1); {
+		for size := r.quick.recent(); invited && size > 0 && !halted && (receives == 0 || r.Concurrency > 1); {
 			// The acknowledgements may fall behind by one round.
 			room := min(r.busy.free()+size-waiting, 2*(r.Concurrency+size)-int(r.leased.Load())) - requested
 			n := min(room, limits.ReceiveBatchMax)

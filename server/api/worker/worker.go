@@ -143,6 +143,7 @@ func (r *run) receive(ctx, handlers context.Context) error {
 		}
 		letHandlersFinish()
 		free := r.busy.reserve(ctx)
+		r.Suspects.awaitSoleRun(ctx)
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -187,16 +188,18 @@ func (r *run) receive(ctx, handlers context.Context) error {
 
 // start takes over a slot for each message.
 func (r *run) start(ctx, handlers context.Context, messages []*api.Delivery) {
+	// One that runs alone goes first, so that no other starts before it.
+	if i := slices.IndexFunc(messages, func(m *api.Delivery) bool { return recordOf(m).runsAlone() }); i > 0 {
+		messages[0], messages[i] = messages[i], messages[0]
+	}
 	for _, m := range messages {
+		record := recordOf(m)
+		admitted := r.Suspects.admit(record)
 		r.running.Go(func() {
-			switch record := recordOf(m); {
-			case ctx.Err() != nil:
-				r.giveBack(context.WithoutCancel(ctx), m)
-			case record.expired == 0:
-				r.process(handlers, m)
-				return
-			case r.screen(context.WithoutCancel(ctx), m, record):
+			if admitted {
 				defer r.Suspects.leave(record)
+			}
+			if r.screen(ctx, m, record, admitted) {
 				r.process(handlers, m)
 				return
 			}

@@ -1407,6 +1407,12 @@ const SUSPECT_FROM = 2;
 const CULPRIT_FROM = 5;
 const CULPRIT_REASON = `its worker ended each time: ${CULPRIT_FROM} leases in a row expired without a result`;
 const POSTPONE_SECONDS_MAX = 10;
+/** A message that runs alone waits at most this long for the running jobs. */
+const OTHERS_WAIT_SECONDS_MAX = 10;
+/** Reports whether one more expired lease would make the message a dead letter. */
+function runsAlone({ expiredLeases }) {
+    return expiredLeases === CULPRIT_FROM - 1;
+}
 /** A suspect with one expired lease is on its last delivery, and the job that ended its worker may be no suspect yet. */
 function excludes(message, other) {
     return message.suspect && other.expiredLeases >= Math.min(message.expiredLeases, SUSPECT_FROM);
@@ -1625,6 +1631,8 @@ class Lease {
     renewedAt;
     confirmedAt;
     lost = false;
+    /** Set for a suspect until `confirm`. It is not renewed, because that would confirm it. */
+    offered = false;
     /** Set once the lease is being ended. It is renewed until that succeeds. */
     ended;
     constructor(group, message) {
@@ -1673,6 +1681,9 @@ class Lease {
     /** Renews a suspect's lease, which counts against it from then on. It reports whether the handler may start. */
     async confirm() {
         const failure = await extend(route, this.group, this.message, this.group.leaseSeconds);
+        this.offered = false;
+        if (!failure)
+            this.confirmedAt = performance.now();
         return !failure || failure.code === "extend_past_expiry";
     }
     /** Reports whether the message was handed off. If not, the lease is still held. */
@@ -1757,7 +1768,7 @@ function renewDue(except) {
     const due = new Map();
     held.forEach((lease) => {
         const interval = Math.min((lease.group.leaseSeconds * 1000) / 3, RENEWAL_INTERVAL_MAX_MS);
-        if (lease === except || lease.lost || now - lease.renewedAt < interval)
+        if (lease === except || lease.lost || lease.offered || now - lease.renewedAt < interval)
             return;
         lease.renewedAt = now;
         if (!due.get(lease.group)?.push(lease))
@@ -1806,7 +1817,8 @@ function failureOf({ message }, failures) {
 // While all groups with a backlog allow it, the worker receives ahead instead of reserving slots. It keeps a buffer of
 // as many messages as it has just finished, so that no slot waits for a receive. What stays there is given back.
 //
-// A worker holds one suspect at a time, beside its other jobs. It hands back further ones with a delay.
+// A worker holds one suspect at a time, beside its other jobs. It hands back further ones with a delay. While it
+// holds one that runs alone, it receives nothing, and hands back the messages that it has not started.
 const REJECTED = ["unauthorized", "forbidden", "invalid_name", "invalid_header"];
 /** The receives that a group with a backlog has in flight, unless it receives ahead. */
 const RECEIVES_MAX = 2;
@@ -1825,7 +1837,11 @@ const OFFER_INTERVAL_MAX_MS = 5000;
 // All calls of `consume` and `runWorker` in a process are one worker, because a job that kills one kills them all.
 /** The jobs that have had expired leases, and may run. */
 const doubtful = new Set();
+/** The one of them that runs alone. */
+let sole;
 const allSources = new Set();
+const schedulers = new Set();
+const isShutOut = (job) => sole !== undefined && sole !== job;
 class Scheduler {
     health = { status: "ok", running: 0, stuck: 0, connected: false };
     slots;
@@ -1869,6 +1885,7 @@ class Scheduler {
         const stopped = new Promise((resolve) => this.stopping.signal.addEventListener("abort", resolve));
         const drained = new Promise((resolve) => (this.onDrained = resolve));
         signal?.addEventListener("abort", stop);
+        schedulers.add(this);
         this.sources.forEach((source) => allSources.add(source));
         linkGroups();
         this.plan();
@@ -1883,6 +1900,7 @@ class Scheduler {
         await within(2, drained);
         this.jobs.forEach((job) => this.end(job, job.lease.interrupt(reason.message)));
         await within(5, drained);
+        schedulers.delete(this);
         if (this.failure)
             throw this.failure;
     }
@@ -1920,12 +1938,14 @@ class Scheduler {
                 this.onDrained();
             return;
         }
+        if (sole)
+            this.handBackWaiting(isShutOut);
         this.startWaiting();
         const alone = this.sources.length === 1;
         const busy = this.idlePolls.signal.aborted;
-        const buffering = this.fillBuffer();
+        const buffering = !sole && this.fillBuffer();
         const ready = this.sources.filter((s) => {
-            if (s.pause || s.used >= s.limit || s.ahead.requested > 0)
+            if (sole || s.pause || s.used >= s.limit || s.ahead.requested > 0)
                 return false;
             return s.backlog ? !buffering && s.receives < RECEIVES_MAX : s.receives === 0;
         });
@@ -2128,6 +2148,7 @@ class Scheduler {
         for (const message of messages) {
             const job = { source, message, lease: new Lease(source.group, message), kept: false, invited: false, startBy: Infinity };
             this.jobs.add(job);
+            job.lease.offered = message.suspect;
             if (message.expiredLeases === 0) {
                 admitted.push(job);
             }
@@ -2137,6 +2158,8 @@ class Scheduler {
             }
             else if ([...doubtful].every((other) => mayRunTogether(message, other.message))) {
                 doubtful.add(job);
+                if (runsAlone(message))
+                    sole = job;
                 admitted.push(job);
             }
             else {
@@ -2148,6 +2171,10 @@ class Scheduler {
     forget(job) {
         this.jobs.delete(job);
         doubtful.delete(job);
+        if (job !== sole)
+            return;
+        sole = undefined;
+        schedulers.forEach((scheduler) => scheduler.planSoon());
     }
     enqueue(job) {
         job.source.waiting++;
@@ -2157,7 +2184,7 @@ class Scheduler {
         const starting = [];
         for (const job of this.waiting.splice(0)) {
             const { source } = job;
-            if (starting.length < this.free && source.used - source.waiting < source.limit) {
+            if (starting.length < this.free && source.used - source.waiting < source.limit && !isShutOut(job)) {
                 source.waiting--;
                 starting.push(job);
                 this.endTurn(source);
@@ -2191,6 +2218,10 @@ class Scheduler {
     }
     async start(job) {
         const { source, message, lease } = job;
+        if (job === sole) {
+            job.startBy = Infinity; // `confirm` learns of a cancellation
+            await this.waitForOthers(source);
+        }
         const refused = message.suspect && !(await lease.confirm());
         const began = performance.now();
         if (refused) {
@@ -2199,8 +2230,8 @@ class Scheduler {
         else if (this.health.status === "stopping" || lease.lost) {
             this.giveBack(job);
         }
-        else if (began >= job.startBy) {
-            void this.handBack(job); // it may have been cancelled
+        else if (began >= job.startBy || isShutOut(job)) {
+            void this.handBack(job); // after `startBy`, it may have been cancelled
         }
         else {
             let stuck;
@@ -2216,6 +2247,13 @@ class Scheduler {
         this.free++;
         source.used--;
         this.planSoon();
+    }
+    /** Waits for the handlers that are running in the process. The lease is not renewed meanwhile. */
+    async waitForOthers({ group }) {
+        const deadline = performance.now() + Math.min(OTHERS_WAIT_SECONDS_MAX, group.leaseSeconds / 2) * 1000;
+        const othersRun = () => [...schedulers].some(({ health }) => health.running > 0);
+        while (othersRun() && !this.stopped.aborted && performance.now() < deadline)
+            await setTimeout$1(FULL_TICK_MS);
     }
     end(job, leaseEnded) {
         void leaseEnded.then(() => {

@@ -134,6 +134,24 @@ for (const receiveAhead of [false, true]) {
   });
 }
 
+test("the other workers of a process pause while a message runs alone", async (t) => {
+  const [first, second] = [await declared(), await declared()];
+  const headers = { accept: "application/json", authorization: `Bearer ${token}`, "vqs-visibility-timeout-seconds": "1", "tercet-wait-seconds": "20" };
+  await first.send(1);
+  for (let expired = 0; expired < 4; expired++) await (await fetch(`${url}/api/v3/topic/${first.name}/consumer/g`, { method: "POST", headers })).text();
+  const seen = await watchReceives(t);
+  const { ends, release, handler } = slowHandler(t, first);
+  const beside = [];
+  startWorker(t, [second.handler("g", () => void beside.push(ends.length))]);
+  startWorker(t, [handler], { concurrency: 1 });
+  await until(() => ends.length === 1);
+  const sent = await second.send(2);
+  await until(() => seen.longPolls === 0 || beside.length > 0);
+  release();
+  await inState(second, sent, "acknowledged");
+  assert.deepEqual(beside, [0]);
+});
+
 test("a handler whose group the manifest lacks waits, and the others run", async (t) => {
   const orders = await declared();
   await call("POST", "/v1/declarations", { declarations: [{ source: orders.name, topic: orders.name, groups: { g: {} } }] });

@@ -62,7 +62,9 @@ class Consumer:
             self.poller.interrupt()
 
     def _receive_once(self, room: int) -> None:
-        if kept := self.jobs.take_kept():
+        if self.jobs.suspects.alone:
+            self.stopping.wait(CHECK_SECONDS)
+        elif kept := self.jobs.take_kept():
             self._start_when_free(kept, may_hand_back=False)
         elif not self.rivals:
             self._fill_slots(room, self._long_wait())
@@ -74,7 +76,8 @@ class Consumer:
             self.stopping.wait(CHECK_SECONDS)
 
     def _ahead_count(self) -> int:
-        invited = self.receive_ahead and self.poller.more_ahead
+        allowed = self.receive_ahead and not self.jobs.suspects.alone
+        invited = allowed and self.poller.more_ahead
         if not invited or self.stopping.is_set() or self.jobs.acknowledgements_lag():
             return 0
         return self.jobs.pace.batch_size()
@@ -95,7 +98,7 @@ class Consumer:
 
     def _take_slots(self, most: int, deadline: float) -> int:
         room = min(self.jobs.wait_to_start(deadline), most)
-        if not room:
+        if not room or self.jobs.suspects.alone:
             return 0
         request = self.slots.request()
         request.wait(max(deadline - time.monotonic(), 0))

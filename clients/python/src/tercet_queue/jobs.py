@@ -23,7 +23,13 @@ from .handler import STUCK_SECONDS, Handler, on_loop
 from .leases import REJECT, Leases
 from .message import CANCELLED, INTERRUPTED, Delivery
 from .slots import Slots
-from .suspects import CULPRIT_FROM, CULPRIT_REASON, Suspects, postponement
+from .suspects import (
+    CULPRIT_FROM,
+    CULPRIT_REASON,
+    OTHERS_WAIT_SECONDS_MAX,
+    Suspects,
+    postponement,
+)
 
 RETRY_SECONDS_MAX = 300
 
@@ -151,7 +157,12 @@ class Jobs:
         """Run added messages, each of which has a slot."""
         if self.stopping:
             return
-        self._submit([d for d in batch if not d.suspect])
+        others = [d for d in batch if not d.suspect]
+        if self.suspects.start_others(others):
+            self._submit(others)
+        else:
+            for delivery in others:
+                self._refuse(delivery, 0)
         for delivery in batch:
             if delivery.suspect:
                 self._start_suspect(delivery)
@@ -206,6 +217,8 @@ class Jobs:
             return {d for d, started in self.running.items() if started < cutoff}
 
     def _start_suspect(self, delivery: Delivery) -> None:
+        if delivery is self.suspects.alone:
+            self._wait_for_others()
         if self.stopping or not self.leases.confirm(delivery):
             self._refuse(delivery, postponement(delivery))
             return
@@ -213,6 +226,15 @@ class Jobs:
             if delivery in self.unstarted:
                 self.leases.held[delivery] = time.monotonic()
         self._submit([delivery])
+
+    def _wait_for_others(self) -> None:
+        """Wait for the jobs of all handlers. The lease is not renewed meanwhile."""
+        most = min(OTHERS_WAIT_SECONDS_MAX, self.leases.seconds / 2)
+        deadline = time.monotonic() + most
+        while self.suspects.others and time.monotonic() < deadline:
+            if self.stopping:
+                return
+            time.sleep(0.05)
 
     def _refuse(self, delivery: Delivery, delay: int) -> None:
         """Free a message's slot, and hand it off unless `stop` has given it back."""

@@ -1,6 +1,7 @@
 """Lets a worker hold one suspect at a time, beside its other jobs.
 
 A suspect is a message whose leases keep expiring. It may be what kills its workers.
+If one more expired lease would make it a dead letter, it runs alone.
 """
 
 import random
@@ -15,6 +16,7 @@ CULPRIT_REASON = (
     " without a result"
 )
 POSTPONE_SECONDS_MAX = 10
+OTHERS_WAIT_SECONDS_MAX = 10  # of a message that runs alone, for the running jobs
 
 
 def postponement(delivery: Delivery) -> int:
@@ -37,6 +39,8 @@ class Suspects:
     def __init__(self) -> None:
         self.lock = threading.Lock()
         self.held: set[Delivery] = set()  # the admitted ones with expired leases
+        self.alone: Delivery | None = None  # the one of them that runs alone
+        self.others: set[Delivery] = set()  # started, and no suspects
 
     def admit(self, delivery: Delivery) -> bool:
         """Return whether a message may run. If so, `leave` must follow its lease."""
@@ -44,8 +48,20 @@ class Suspects:
             if any(_excludes(delivery, d) or _excludes(d, delivery) for d in self.held):
                 return False
             self.held.add(delivery)
+            if delivery.expired_leases == CULPRIT_FROM - 1:
+                self.alone = delivery
             return True
+
+    def start_others(self, batch: list[Delivery]) -> bool:
+        """Return whether these, which are no suspects, may start now."""
+        with self.lock:
+            if self.alone is None:
+                self.others.update(batch)
+            return self.alone is None
 
     def leave(self, batch: list[Delivery]) -> None:
         with self.lock:
             self.held.difference_update(batch)
+            self.others.difference_update(batch)
+            if self.alone not in self.held:
+                self.alone = None
