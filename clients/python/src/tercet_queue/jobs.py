@@ -23,7 +23,13 @@ from .handler import STUCK_SECONDS, Handler, on_loop
 from .leases import REJECT, Leases
 from .message import CANCELLED, INTERRUPTED, Delivery
 from .slots import Slots
-from .suspects import CULPRIT_FROM, CULPRIT_REASON, Suspects, postponement
+from .suspects import (
+    CULPRIT_FROM,
+    CULPRIT_REASON,
+    OTHERS_WAIT_SECONDS_MAX,
+    Suspects,
+    postponement,
+)
 
 RETRY_SECONDS_MAX = 300
 
@@ -106,18 +112,21 @@ class Jobs:
                 rejection = backoff(delivery), CULPRIT_REASON, REJECT
                 self._settle(self.leases.release, delivery, *rejection)
             return False
-        admitted = self.suspects.admit(delivery)
-        if admitted and (not delivery.suspect or self.leases.confirm(delivery)):
+        if self.suspects.admit(delivery):
             return True
         with self.changed:
             self._settle(self.leases.hand_off, delivery, postponement(delivery))
         return False
 
     def add(self, batch: list[Delivery]) -> None:
-        """Renew the leases of received messages from now on."""
+        """Renew the leases of received messages from now on.
+
+        That of a suspect waits for its start, because a renewal would confirm it.
+        """
+        renewed = (d for d in batch if not d.suspect)
         with self.changed:
             self.unstarted.update(batch)
-            self.leases.held.update(dict.fromkeys(batch, time.monotonic()))
+            self.leases.held.update(dict.fromkeys(renewed, time.monotonic()))
             if self.stopping:
                 self.stop()
 
@@ -148,11 +157,15 @@ class Jobs:
         """Run added messages, each of which has a slot."""
         if self.stopping:
             return
-        if self.handler.is_async:
-            self.loop.call_soon_threadsafe(self._spawn, batch, context=self.context)
+        others = [d for d in batch if not d.suspect]
+        if self.suspects.start_others(others):
+            self._submit(others)
         else:
-            for delivery in batch:
-                self.threads.submit(self._run, delivery)
+            for delivery in others:
+                self._refuse(delivery, 0)
+        for delivery in batch:
+            if delivery.suspect:
+                self._start_suspect(delivery)
 
     def stop(self) -> None:
         """Start no more handlers, and give their messages back."""
@@ -202,6 +215,41 @@ class Jobs:
         cutoff = time.monotonic() - self.handler.timeout - seconds
         with self.changed:
             return {d for d, started in self.running.items() if started < cutoff}
+
+    def _start_suspect(self, delivery: Delivery) -> None:
+        if delivery is self.suspects.alone:
+            self._wait_for_others()
+        if self.stopping or not self.leases.confirm(delivery):
+            self._refuse(delivery, postponement(delivery))
+            return
+        with self.changed:
+            if delivery in self.unstarted:
+                self.leases.held[delivery] = time.monotonic()
+        self._submit([delivery])
+
+    def _wait_for_others(self) -> None:
+        """Wait for the jobs of all handlers. The lease is not renewed meanwhile."""
+        most = min(OTHERS_WAIT_SECONDS_MAX, self.leases.seconds / 2)
+        deadline = time.monotonic() + most
+        while self.suspects.others and time.monotonic() < deadline:
+            if self.stopping:
+                return
+            time.sleep(0.05)
+
+    def _refuse(self, delivery: Delivery, delay: int) -> None:
+        """Free a message's slot, and hand it off unless `stop` has given it back."""
+        with self.changed:
+            if delivery in self.unstarted:
+                self.unstarted.remove(delivery)
+                self._settle(self.leases.hand_off, delivery, delay)
+        self.slots.release(1)
+
+    def _submit(self, batch: list[Delivery]) -> None:
+        if self.handler.is_async:
+            self.loop.call_soon_threadsafe(self._spawn, batch, context=self.context)
+        else:
+            for delivery in batch:
+                self.threads.submit(self._run, delivery)
 
     def _spawn(self, batch: list[Delivery]) -> None:
         for delivery in batch:
