@@ -215,7 +215,7 @@ func rows() []row {
 	frame := string(wire.AppendFrame(nil, nil, []byte("hello")))
 	for name, body := range map[string]string{
 		"empty":             "",
-		"101 frames":        strings.Repeat(frame, 101),
+		"501 frames":        strings.Repeat(frame, 501),
 		"cut":               frame + frame[:3],
 		"length of 2^63":    "\xff\xff\xff\xff\xff\xff\xff\xff\x7f",
 		"length overflows":  strings.Repeat("\xff", 11),
