@@ -76,9 +76,8 @@ func TestSwarm(t *testing.T) {
 //tier:processes
 func TestFixedSeeds(t *testing.T) {
 	testenv.Integration(t)
-	c := &campaign{t: t, end: time.Now().Add(90 * time.Second)}
-	// Few generated scenarios end with a dead letter that must have a notice, or get to real workers or a connector in time.
-	for _, name := range []string{"notices-through-failovers", "silent-nodes-under-workers", "faults-under-a-connector"} {
+	c := &campaign{t: t}
+	read := func(name string) scenario {
 		text, err := os.ReadFile("testdata/" + name + ".txt")
 		if err != nil {
 			t.Fatal(err)
@@ -87,6 +86,14 @@ func TestFixedSeeds(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		return s
+	}
+	// This one runs alone. Beside ten other clusters, a failover can outlast the connector's patience with a write.
+	c.run(0, read("faults-under-a-connector"))
+	c.end = time.Now().Add(90 * time.Second)
+	// Few generated scenarios end with a dead letter that must have a notice, or get to real workers or a key's order in time.
+	for _, name := range []string{"notices-through-failovers", "silent-nodes-under-workers", "returned-in-order"} {
+		s := read(name)
 		c.running.Go(func() { c.run(0, s) })
 	}
 	for i, shape := range slices.Sorted(maps.Keys(shapes)) {

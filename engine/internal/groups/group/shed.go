@@ -69,7 +69,8 @@ func total(holdings []holding) (n uint64) {
 // folded, that is an upper bound. With byCount, the amounts are numbers of dead letters, and otherwise bytes.
 func (gs *Set) overLimit(room uint64) (over []holding, excess uint64, byCount bool) {
 	byDisks := gs.Store.Rules().DisksLimitUndelivered
-	if over = gs.holdings(byDisks); total(over) > room {
+	over = gs.holdings(byDisks)
+	if total(over) > room {
 		return over, total(over) - room, false
 	}
 	over = slices.DeleteFunc(gs.holdings(false), func(h holding) bool {

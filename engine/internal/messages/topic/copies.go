@@ -156,7 +156,8 @@ func (ts *Set) MeanSize(t *Topic, letters OffsetSet) (mean, n uint64) {
 	var read, bytes, seen uint64
 	for _, word := range order.SortedKeys(letters) {
 		for off := range OffsetsIn(word, letters[word]) {
-			if seen++; seen%stride != stride/2 || t.Removed(off) {
+			seen++
+			if seen%stride != stride/2 || t.Removed(off) {
 				continue
 			}
 			if size, err := ts.sizeAt(t, off); err == nil && size > 0 {
