@@ -355,7 +355,7 @@ func (l backlogLog) parkedIn(groups ...string) string {
 		topic, group, _ := strings.Cut(name, "/")
 		a, err := l.e.Query(proto.Query{Kind: proto.QueryGroup, Topic: topic, Group: group})
 		want(l.t, name, err, nil)
-		parked = append(parked, int(a.Groups[0].Parked))
+		parked = append(parked, a.Groups[0].Parked)
 	}
 	return fmt.Sprint(parked)
 }
