@@ -11,7 +11,7 @@ import (
 // diskStatusAgeMax is the age after which a node's reported free space is ignored.
 const diskStatusAgeMax = 10 * time.Second
 
-// space returns the free bytes of the data directory, and the disk reserve: the free space below which publishes are refused.
+// space returns the free bytes of the data directory, and the disk reserve: the free space below which it stores no publishes.
 func (n *Node) space() (free, reserve int64) {
 	s, err := n.wal.Space()
 	if err != nil {
@@ -38,7 +38,7 @@ func (n *Node) voterDisks() (voters []directory.Voter) {
 // noteDisk records what follows from the nodes' free space.
 func (n *Node) noteDisk(mine directory.Status) {
 	disks := directory.JudgeDisks(n.id, n.voterDisks(), n.cfg.Durability != All)
-	if disks.Full != "" {
+	if disks.Full != "" && disks.Spared == "" {
 		n.logEvery("disk", "a disk has reached its reserve: publishes are refused", "node", disks.Full)
 	}
 	if mine.Free < disks.Floor {

@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/engine/proto/query"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/directory"
+	"tercet.dev/tercet/raft/internal/proposal"
 )
 
 const testReserve = 8 << 20
@@ -45,9 +46,14 @@ func TestOneShortDiskLeavesTheInSyncSet(t *testing.T) {
 			if role == "leader" {
 				other, short = short, other
 			}
-			m.logs[short].SetCapacity(testReserve / 2)
-			c.inSync(2)
 			via := c.node(other)
+			m.logs[short].SetCapacity(testReserve / 2)
+			// No publish is refused on the way, which for a leader includes a transfer.
+			c.eventually("the node to leave the in-sync set", func() bool {
+				must(t, via, Proposal{Command: publishCommand("a", "x")})
+				return !slices.Contains(via.replica.InSync().Nodes, c.node(short).id)
+			})
+			c.inSync(2)
 			must(t, via, Proposal{Command: publishCommand("a", "x")})
 			if s := via.Status(); s.Leader == short || !strings.Contains(s.Hint, short+" is short of disk space") {
 				t.Errorf("status: %+v", s)
@@ -76,6 +82,20 @@ func TestOneShortDiskLeavesTheInSyncSet(t *testing.T) {
 			c.agree()
 		})
 	}
+}
+
+func TestShortLeaderThatCannotHandOverRefuses(t *testing.T) {
+	c, m := startOnSmallDisks(t)
+	name := c.leader()
+	n := c.node(name)
+	term := n.replica.OpenTerm()
+	// A transfer fails while the service is paused for another.
+	c.eventually("the service to pause", func() bool { return probe(n).Serve(term, proposal.Paused) })
+	m.logs[name].SetCapacity(testReserve / 2)
+	c.eventually("publishes to be refused", func() bool { return probe(n).RefusesPublishes() })
+	probe(n).Serve(term, proposal.Open)
+	c.inSync(2)
+	must(t, n, Proposal{Command: publishCommand("a", "x")})
 }
 
 func TestDeliveredDeadLettersStopOnlyTheirTopic(t *testing.T) {

@@ -43,7 +43,7 @@ func (n *Node) OldestOffset(topic, group string) (uint64, error) {
 
 // DiskStats describes a node's disk.
 type DiskStats struct {
-	// Free is the free space in bytes. Below Reserve, publishes are refused.
+	// Free is the free space in bytes. Below Reserve, the node stores no publishes.
 	Free, Reserve int64
 	// Syncs counts the WAL's fsyncs since the node started, and SyncSeconds is their total duration.
 	Syncs       uint64

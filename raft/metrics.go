@@ -84,7 +84,7 @@ func newMetrics(n *Node) *metrics {
 			free, _ := n.space()
 			return float64(free)
 		}),
-		gauge("tercet_disk_reserve_bytes", "Free bytes below which publishes are refused.", func() float64 {
+		gauge("tercet_disk_reserve_bytes", "Free bytes below which this node stores no publishes.", func() float64 {
 			_, reserve := n.space()
 			return float64(reserve)
 		}),

@@ -11,7 +11,7 @@ import (
 	"tercet.dev/tercet/internal/sys/diskspace"
 )
 
-// diskReserveMax bounds the default disk reserve, the free space below which publishes are refused.
+// diskReserveMax bounds the default disk reserve, the free space below which a node stores no publishes.
 const diskReserveMax = 1 << 30
 
 // defaultDiskReserve is 5 % of the file system, at most 1 GiB.

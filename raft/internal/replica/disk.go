@@ -17,7 +17,7 @@ func (r *Replica) refuseOnFullDisk(w proposal.Workload) *errs.Error {
 		return err
 	}
 	disks := r.cfg.Directory.Disks()
-	if disks.Full == "" {
+	if disks.Full == "" || disks.Spared == r.cfg.ID && !r.shortHandOverTried.Load() {
 		return nil
 	}
 	if w != nil {
@@ -64,15 +64,26 @@ func diskFull(format string, args ...any) *errs.Error {
 	return e
 }
 
-// shortHandOverEvery is how often a leader that is short of space tries to hand over. It refuses publishes meanwhile.
+// shortHandOverEvery is how often a leader that is short of space tries to hand over. It refuses publishes only between the
+// attempts: its reserve has room for those that arrive before the first.
 const shortHandOverEvery = 5 * time.Second
 
 // handOverIfShort transfers the leadership if this node should leave the in-sync set for lack of space.
 func (r *Replica) handOverIfShort(now time.Time) {
-	if r.cfg.Directory.Disks().Spared != r.cfg.ID || now.Sub(r.shortHandOverAt) < shortHandOverEvery {
+	if r.cfg.Directory.Disks().Spared != r.cfg.ID {
+		r.shortHandOverAt = time.Time{}
+		r.shortHandOverTried.Store(false)
+		return
+	}
+	if now.Sub(r.shortHandOverAt) < shortHandOverEvery {
 		return
 	}
 	r.shortHandOverAt = now
 	r.log.Warn("this node is short of disk space: transferring leadership")
-	r.tasks.Go(func() { _ = r.Transfer(context.Background(), "") }) // it logs a failure, and this node keeps leading
+	r.tasks.Go(func() {
+		if err := r.Transfer(context.Background(), ""); err != nil {
+			r.log.Warn("this node is short of disk space and still leads: publishes are refused", "error", err)
+		}
+		r.shortHandOverTried.Store(true)
+	})
 }

@@ -184,6 +184,8 @@ type Replica struct {
 	crowded atomic.Pointer[map[string]proto.Crowding]
 	// shortHandOverAt is when handOverIfShort last tried. Only stepPolicy uses it.
 	shortHandOverAt time.Time
+	// shortHandOverTried is set once such an attempt has ended, until this node leads without being short of space.
+	shortHandOverTried atomic.Bool
 
 	policyMu sync.Mutex
 	policy   *insync.Policy

@@ -101,3 +101,6 @@ func (p Probe) SetMeter(index uint64, atEnd bool) {
 
 // AwaitsSlowZone reports whether new publishes wait for a slow zone that is too far behind.
 func (p Probe) AwaitsSlowZone() bool { return p.r.awaitSlowFrom.Load() != 0 }
+
+// RefusesPublishes reports whether this node, as the leader, would refuse a publish for a full disk.
+func (p Probe) RefusesPublishes() bool { return p.r.refuseOnFullDisk(nil) != nil }
