@@ -64,8 +64,8 @@ func diskFull(format string, args ...any) *errs.Error {
 	return e
 }
 
-// shortHandOverEvery is how often a leader that is short of space tries to hand over. It refuses publishes only between the
-// attempts: its reserve has room for those that arrive before the first.
+// shortHandOverEvery is how often a leader that is short of space tries to hand over. It takes publishes into its reserve
+// until the first attempt has ended, and refuses them if it still leads after that.
 const shortHandOverEvery = 5 * time.Second
 
 // handOverIfShort transfers the leadership if this node should leave the in-sync set for lack of space.
