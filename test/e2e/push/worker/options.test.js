@@ -102,13 +102,14 @@ test("a damaged batch gives messages or a retryable error", async (t) => {
   const real = await fetch(`${url}/api/v3/topic/frames/consumer/g`, { method: "POST", headers: { accept: "application/vnd.tercet.batch" } });
   const batch = Buffer.from(await real.arrayBuffer());
   const group = { topic: "frames", name: "g", leaseSeconds: 60 };
+  const poll = { count: 1, waitSeconds: 0, ahead: false, stop: t.signal, onLeft() {} };
   let body;
   await mockNode(t, (response) => response.end(body));
   for (let at = 1; at < batch.length; at++) {
     body = batch.subarray(0, at);
-    await assert.rejects(receive(group, { count: 1 }), { retryable: true });
+    await assert.rejects(receive(group, poll), { retryable: true });
     body = Buffer.from(batch).fill(0x80, at - 1);
-    assert(await receive(group, { count: 1 }).then((messages) => messages.length === 1, (error) => error.retryable));
+    assert(await receive(group, poll).then(({ messages }) => messages.length === 1, (error) => error.retryable));
   }
 });
 
