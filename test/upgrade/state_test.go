@@ -233,7 +233,7 @@ func normalize(v any) any {
 		for key := range v {
 			v[key] = normalize(v[key])
 		}
-		for _, key := range []string{"idle", "inactive", "parkedAt", "lastLostAt", "by", "leasedAt", "leasedUntil", "nextAt"} {
+		for _, key := range []string{"idle", "inactive", "parkedAt", "lastLostAt", "by", "leasedAt", "leasedUntil", "nextAt", "endedAt"} {
 			delete(v, key)
 		}
 		if state := v["state"]; v["group"] != nil && (state == "lost" || state == "acknowledged") {
@@ -285,7 +285,8 @@ func differences(downtime time.Duration, path string, want, got any) (all []stri
 	switch want := want.(type) {
 	case map[string]any:
 		if got, ok := got.(map[string]any); ok {
-			if held, ok := got["held"].(float64); ok { // from level 11, those that wait for their keys are counted apart
+			// Below level 11, the messages that wait for their keys count as ready.
+			if held, ok := got["held"].(float64); ok && want["held"] == nil {
 				got["ready"], got["oldestAt"] = got["ready"].(float64)+held, want["oldestAt"]
 			}
 			for key := range want {
